@@ -14,5 +14,5 @@ fn main() -> ExitCode {
     let loss = [PowerLossMode::Lose, PowerLossMode::Keep, PowerLossMode::Tear]
         [usize::try_from(seed % 3).unwrap_or_default()];
     let disk = Arc::new(PowerLossDisk::new(Arc::new(OsDisk), loss, seed));
-    quorate_cli::cli::main_over(SystemInterfaces { disk, ..SystemInterfaces::of_machine() })
+    quorate_cli::cli::main_over(SystemInterfaces { disk, ..SystemInterfaces::system() })
 }

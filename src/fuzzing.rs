@@ -29,9 +29,16 @@ pub fn settings(bytes: &[u8]) {
         };
         let Ok(config) = with_flags(&[]) else { continue };
         let explained = &config.derived.explained;
-        let flags: Vec<_> = explained.iter().map(|it| (it.key, it.value.clone())).collect();
+        let flags: Vec<_> = explained
+            .iter()
+            .map(|explained_setting| (explained_setting.key, explained_setting.value.clone()))
+            .collect();
         let again = with_flags(&flags).expect("the settings were accepted from the file");
-        let again = again.derived.explained.iter().map(|it| (it.key, it.value.clone()));
+        let again = again
+            .derived
+            .explained
+            .iter()
+            .map(|explained_setting| (explained_setting.key, explained_setting.value.clone()));
         assert_eq!(again.collect::<Vec<_>>(), flags);
     }
 }

@@ -38,7 +38,9 @@ fn every_folder_of_tests_is_a_target() {
     for manifest in files("").iter().filter(|file| file.ends_with("Cargo.toml")) {
         let tests = manifest.with_file_name("tests");
         let found = if root().join(&tests).is_dir() { files(&tests) } else { Vec::new() };
-        for file in found.iter().filter(|file| file.extension().is_some_and(|it| it == "rs")) {
+        for file in
+            found.iter().filter(|file| file.extension().is_some_and(|extension| extension == "rs"))
+        {
             let entry: PathBuf = file.components().take(tests.components().count() + 1).collect();
             let is_target = entry == *file
                 || root().join(&entry).join("main.rs").exists()
@@ -59,7 +61,9 @@ fn ci_knows_every_python_and_npm_package() {
 }
 
 fn rust_files(folder: &str) -> impl Iterator<Item = PathBuf> {
-    files(folder).into_iter().filter(|file| file.extension().is_some_and(|it| it == "rs"))
+    files(folder)
+        .into_iter()
+        .filter(|file| file.extension().is_some_and(|extension| extension == "rs"))
 }
 
 /// The files below a folder, relative to the root, without build output and installed packages.

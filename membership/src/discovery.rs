@@ -15,25 +15,26 @@ pub(crate) struct MemberDiscoverySchedule {
     /// The number of members known at the last question.
     known: usize,
     /// The number of questions in a row that brought no new member.
-    vain: u32,
+    fruitless_requests: u32,
 }
 
 impl MemberDiscoverySchedule {
     pub(crate) fn new(timers: ProbeTiming) -> Self {
         let pause_us = 2_000 * timers.gossip_ms;
-        Self { due_us: u64::MAX, pause_us, known: 0, vain: 0 }
+        Self { due_us: u64::MAX, pause_us, known: 0, fruitless_requests: 0 }
     }
 
     pub(crate) fn on_joined(&mut self, now_us: u64) {
-        (self.known, self.vain) = (0, 0);
+        (self.known, self.fruitless_requests) = (0, 0);
         self.due_us = now_us + self.pause_us;
     }
 
     /// Records that a member is being asked while `known` members are known.
-    pub(crate) fn on_asked(&mut self, known: usize, now_us: u64) {
-        self.vain = if known > self.known { 0 } else { self.vain + 1 };
+    pub(crate) fn on_request_sent(&mut self, known: usize, now_us: u64) {
+        self.fruitless_requests = if known > self.known { 0 } else { self.fruitless_requests + 1 };
         self.known = known;
-        self.due_us = if self.vain < VAIN_MAX { now_us + self.pause_us } else { u64::MAX };
+        self.due_us =
+            if self.fruitless_requests < VAIN_MAX { now_us + self.pause_us } else { u64::MAX };
     }
 }
 
@@ -47,13 +48,13 @@ mod tests {
         let mut discovery = MemberDiscoverySchedule::new(TimingProfile::Lan.timers());
         assert_eq!(discovery.due_us, u64::MAX);
         discovery.on_joined(0);
-        let mut asked = 0;
+        let mut requested = 0;
         while discovery.due_us != u64::MAX {
-            asked += 1;
-            assert_eq!(discovery.due_us, asked * 100_000);
-            let known = 10 * usize::try_from(asked.min(5)).unwrap();
-            discovery.on_asked(known, discovery.due_us);
+            requested += 1;
+            assert_eq!(discovery.due_us, requested * 100_000);
+            let known = 10 * usize::try_from(requested.min(5)).unwrap();
+            discovery.on_request_sent(known, discovery.due_us);
         }
-        assert_eq!(asked, 5 + 8);
+        assert_eq!(requested, 5 + 8);
     }
 }

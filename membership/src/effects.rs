@@ -13,7 +13,7 @@ pub(crate) struct Effects {
     pub(crate) now_us: u64,
     pub(crate) datagrams: Vec<Datagram>,
     pub(crate) notices: Vec<FocaEvent>,
-    pub(crate) distances: RoundTripTimes,
+    pub(crate) round_trips: RoundTripTimes,
     /// The factor for the length of the probe that is just starting.
     probe_stretch: u64,
     timers: TimerQueue,
@@ -58,7 +58,7 @@ impl Effects {
             now_us: 0,
             datagrams: Vec::new(),
             notices: Vec::new(),
-            distances: RoundTripTimes::new(profile.timers().rtt_ms),
+            round_trips: RoundTripTimes::new(profile.timers().rtt_ms),
             probe_stretch: 1,
             timers: TimerQueue::default(),
         }
@@ -95,11 +95,11 @@ impl Runtime<Identity> for Effects {
             Notification::Rejoin(_) => FocaEvent::Renewed,
             Notification::ProbeFailed(_, identity) => FocaEvent::ProbeFailed(identity.clone()),
             Notification::DataSent(Header { dst, message: Message::Ping(number), .. }) => {
-                self.distances.on_probe(dst.address(), *number, self.now_us);
+                self.round_trips.on_probe(dst.address(), *number, self.now_us);
                 FocaEvent::Probed(dst.clone(), *number)
             }
             Notification::DataReceived(Header { src, message: Message::Ack(number), .. }) => {
-                self.distances.on_response(src.address(), *number, self.now_us);
+                self.round_trips.on_response(src.address(), *number, self.now_us);
                 FocaEvent::Answered(src.clone(), *number)
             }
             Notification::DataReceived(Header { src, .. }) => FocaEvent::Heard(src.clone()),
@@ -124,12 +124,12 @@ impl Runtime<Identity> for Effects {
         // foca sets the two timers of a probe in this order.
         let stretch = match &event {
             Timer::SendIndirectProbe { probed_id, .. } => {
-                self.probe_stretch = self.distances.stretch(probed_id.address());
+                self.probe_stretch = self.round_trips.timeout_factor(probed_id.address());
                 self.probe_stretch
             }
             Timer::ProbeRandomMember(_) => std::mem::replace(&mut self.probe_stretch, 1),
             Timer::ChangeSuspectToDown { member_id, .. } => {
-                self.distances.stretch(member_id.address())
+                self.round_trips.timeout_factor(member_id.address())
             }
             _ => 1,
         };

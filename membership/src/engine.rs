@@ -60,7 +60,7 @@ type Swim = Foca<Identity, Codec, StdRng, MetadataStore>;
 pub(crate) struct Engine {
     foca: Swim,
     effects: Effects,
-    envelope: DatagramSealer,
+    sealer: DatagramSealer,
     roster: Arc<RwLock<Roster>>,
     metadata_store: MetadataStore,
     profile: TimingProfile,
@@ -72,14 +72,14 @@ pub(crate) struct Engine {
     rng: StdRng,
     /// Sealed datagrams that the caller has not taken yet.
     datagrams: Vec<(SocketAddr, Bytes)>,
-    copies: RetransmitQueue,
+    retransmits: RetransmitQueue,
     /// The last probe that this member sent.
     probe: Option<SentProbe>,
     /// The members that this member's own probes suspect, and when to warn them next, µs.
     suspects: Vec<Identity>,
     warning_due_us: u64,
     /// The members that any member suspects, as last reported.
-    doubted: Vec<Identity>,
+    suspected: Vec<Identity>,
     /// The number of times that this member has published, and the metadata it published last.
     published: Option<(u64, Bytes)>,
     repeat_due_us: u64,
@@ -95,13 +95,13 @@ pub(crate) struct Engine {
     /// A bit for each of the last probes that found a member alive, set if only other members reached it.
     unanswered: u8,
     /// Set once this member has begun to leave. From then on it only listens for acknowledgements of its leave.
-    goodbye: Option<GracefulLeave>,
+    graceful_leave: Option<GracefulLeave>,
     metrics: Metrics,
 }
 
 #[derive(Debug)]
 struct SentProbe {
-    of: Identity,
+    target: Identity,
     number: u8,
     sent_us: u64,
     is_answered: bool,
@@ -110,13 +110,13 @@ struct SentProbe {
 impl Engine {
     pub(crate) fn new(setup: EngineConfig, roster: Arc<RwLock<Roster>>, now: ClockReading) -> Self {
         let EngineConfig { identity, cluster, keyring, profile, seed } = setup;
-        let envelope = DatagramSealer::new(&cluster, keyring.as_ref(), &identity, seed);
+        let sealer = DatagramSealer::new(&cluster, keyring.as_ref(), &identity, seed);
         let metadata_store = MetadataStore::default();
         write(&roster).on_up(&identity, None, now.wall_ms);
         Self {
             foca: new_foca(identity, profile.config(1), seed, &metadata_store),
             effects: Effects::new(profile),
-            envelope,
+            sealer,
             roster,
             metadata_store,
             profile,
@@ -126,11 +126,11 @@ impl Engine {
             requests: MetadataRequestSchedule::new(profile.timers()),
             rng: StdRng::seed_from_u64(seed.wrapping_add(1)),
             datagrams: Vec::new(),
-            copies: RetransmitQueue::new(profile.timers()),
+            retransmits: RetransmitQueue::new(profile.timers()),
             probe: None,
             suspects: Vec::new(),
             warning_due_us: u64::MAX,
-            doubted: Vec::new(),
+            suspected: Vec::new(),
             published: None,
             repeat_due_us: u64::MAX,
             renewal: (0, 0),
@@ -138,7 +138,7 @@ impl Engine {
             is_deaf: false,
             unopened_us: None,
             unanswered: 0,
-            goodbye: None,
+            graceful_leave: None,
             metrics: Metrics::default(),
         }
     }
@@ -150,32 +150,32 @@ impl Engine {
 
     /// See [`crate::Membership::rekey`].
     pub(crate) fn rekey(&mut self, cluster: &str, keyring: &Keyring) {
-        self.envelope.rekey(cluster, keyring);
+        self.sealer.rekey(cluster, keyring);
     }
 
     /// See [`crate::Membership::belong_to`].
     pub(crate) fn belong_to(&mut self, cluster_id: NonZeroU64, now: ClockReading) {
-        let before = self.envelope.mark();
-        self.envelope.belong_to(cluster_id);
+        let before = self.sealer.mark();
+        self.sealer.belong_to(cluster_id);
         self.maybe_change_cluster(before, now);
     }
 
     /// Forgets all members if this member has turned from the cluster with the mark `before` to another, so that it passes none of
     /// them on.
     fn maybe_change_cluster(&mut self, before: Option<u64>, now: ClockReading) {
-        if before.is_none() || before == self.envelope.mark() {
+        if before.is_none() || before == self.sealer.mark() {
             return;
         }
         self.effects.now_us = now.us;
         self.restart_foca();
         self.suspects.clear();
         write(&self.roster).forget_all();
-        self.show_own_life(now);
-        self.settle(now);
+        self.announce_incarnation(now);
+        self.flush_effects(now);
     }
 
     pub(crate) fn key_id(&self) -> Option<u8> {
-        self.envelope.key_id()
+        self.sealer.key_id()
     }
 
     pub(crate) fn metrics(&self) -> Metrics {
@@ -200,12 +200,12 @@ impl Engine {
 
     /// Returns when `on_time` is due, by `ClockReading::us`. `u64::MAX` means never.
     pub(crate) fn deadline_us(&self) -> u64 {
-        if let Some(goodbye) = &self.goodbye {
+        if let Some(goodbye) = &self.graceful_leave {
             return goodbye.due_us;
         }
         let timer = self.effects.deadline_us().unwrap_or(u64::MAX);
         let others = [
-            self.copies.due_us(),
+            self.retransmits.due_us(),
             self.seeds.due_us,
             self.discovery.due_us,
             self.requests.due_us,
@@ -225,7 +225,7 @@ impl Engine {
     pub(crate) fn check_own_address(&mut self, addresses: &[SocketAddr], now: ClockReading) {
         let me = self.foca.identity();
         let is_of_family = |address: &&SocketAddr| address.is_ipv4() == me.address().is_ipv4();
-        if self.goodbye.is_some() || addresses.contains(&me.address()) {
+        if self.graceful_leave.is_some() || addresses.contains(&me.address()) {
             return;
         }
         let Some(address) = addresses.iter().find(is_of_family) else { return };
@@ -242,9 +242,9 @@ impl Engine {
             tracing::debug!(%error, "cannot renew this member's identity");
         }
         // While nobody could reach this member, it could reach nobody either, so its list of the dead is unreliable.
-        self.forget_the_dead();
-        self.show_own_life(now);
-        self.settle(now);
+        self.forget_dead_members();
+        self.announce_incarnation(now);
+        self.flush_effects(now);
     }
 
     /// Publishes metadata, replacing the previous metadata.
@@ -253,18 +253,18 @@ impl Engine {
         let times = self.published.as_ref().map_or(0, |(times, _)| *times);
         self.published = Some((times + 1, bytes));
         self.republish(now);
-        self.settle(now);
+        self.flush_effects(now);
     }
 
     /// Handles a received datagram, which is deciphered in place.
     pub(crate) fn on_datagram(&mut self, datagram: &mut [u8], now: ClockReading) {
         self.metrics.received += 1;
-        let mark = self.envelope.mark();
-        let gossip = match self.envelope.open(datagram, now.wall_ms) {
+        let mark = self.sealer.mark();
+        let gossip = match self.sealer.open(datagram, now.wall_ms) {
             Ok(gossip) => gossip,
             Err(refusal) => return self.on_refusal(refusal, now),
         };
-        if let Some(goodbye) = &mut self.goodbye {
+        if let Some(goodbye) = &mut self.graceful_leave {
             return goodbye.on_gossip(gossip);
         }
         (self.heard_us, self.is_deaf) = (now.us, false);
@@ -275,21 +275,25 @@ impl Engine {
         if !is_acknowledged || !self.effects.notices.iter().any(is_heard) {
             self.metrics.dropped_refused += 1;
         }
-        self.settle(now);
+        self.flush_effects(now);
     }
 
     /// Runs everything that is due.
     pub(crate) fn on_time(&mut self, now: ClockReading) {
         self.effects.now_us = now.us;
-        if self.goodbye.is_some() {
-            self.say_goodbye(now);
+        if self.graceful_leave.is_some() {
+            self.announce_leave(now);
             return;
         }
         while let Some(timer) = self.effects.take_due() {
             if let Timer::RemoveDown(forgotten) = &timer {
                 write(&self.roster).on_forgotten(forgotten);
-                if self.foca.iter_members().all(|it| it.id().address() != forgotten.address()) {
-                    self.effects.distances.forget(forgotten.address());
+                if self
+                    .foca
+                    .iter_members()
+                    .all(|member| member.id().address() != forgotten.address())
+                {
+                    self.effects.round_trips.forget(forgotten.address());
                 }
             }
             if matches!(timer, Timer::ChangeSuspectToDown { .. }) && self.has_old_key(now) {
@@ -301,39 +305,39 @@ impl Engine {
                 tracing::debug!(%error, "a timer failed");
             }
         }
-        self.datagrams.extend(self.copies.take_due(now.us));
+        self.datagrams.extend(self.retransmits.take_due(now.us));
         self.announce(now);
-        self.ask_for_members(now);
+        self.request_members(now);
         self.request(now);
         self.warn_suspects(now);
         if self.repeat_due_us <= now.us {
             self.republish(now);
         }
-        self.settle(now);
+        self.flush_effects(now);
     }
 
     /// Starts a graceful leave, which `on_time` continues. From now on this member handles nothing else.
     pub(crate) fn leave(&mut self, now: ClockReading) {
         let members = self.foca.iter_members().map(|member| member.id().clone());
-        self.goodbye = Some(GracefulLeave::new(members, self.profile.timers(), now.us));
+        self.graceful_leave = Some(GracefulLeave::new(members, self.profile.timers(), now.us));
         self.effects.stop();
-        self.say_goodbye(now);
+        self.announce_leave(now);
     }
 
     /// Returns whether all members that were notified of the leave have acknowledged it.
     pub(crate) fn has_left(&self) -> bool {
-        self.goodbye.as_ref().is_some_and(GracefulLeave::is_acknowledged)
+        self.graceful_leave.as_ref().is_some_and(GracefulLeave::is_acknowledged)
     }
 
-    fn say_goodbye(&mut self, now: ClockReading) {
-        let Some(goodbye) = &mut self.goodbye else { return };
+    fn announce_leave(&mut self, now: ClockReading) {
+        let Some(goodbye) = &mut self.graceful_leave else { return };
         let me = self.foca.identity();
         for to in goodbye.take_due(now.us) {
             let mut gossip = message(me, &to, Message::Gossip);
             gossip.put_u16(1);
             let down = foca::Member::down(me.clone());
             Codec.encode_member(&down, &mut gossip).expect("a member fits behind a header");
-            self.datagrams.push((to.address(), self.envelope.close(&gossip, now.wall_ms).into()));
+            self.datagrams.push((to.address(), self.sealer.close(&gossip, now.wall_ms).into()));
         }
     }
 
@@ -353,7 +357,7 @@ impl Engine {
 
     /// Asks a random member for more members. Each response lists only a few, so a newcomer keeps asking until it
     /// learns of nobody new.
-    fn ask_for_members(&mut self, now: ClockReading) {
+    fn request_members(&mut self, now: ClockReading) {
         if now.us < self.discovery.due_us {
             return;
         }
@@ -365,7 +369,7 @@ impl Engine {
         {
             tracing::debug!(%error, "cannot request the list of members");
         }
-        self.discovery.on_asked(count, now.us);
+        self.discovery.on_request_sent(count, now.us);
     }
 
     /// Tells the members that this member's own probes suspect, so that they refute at once. A rumour may take too long
@@ -426,7 +430,7 @@ impl Engine {
 
     fn own_record(&self) -> Option<MetadataRecord> {
         let (version, bytes) = self.published.clone()?;
-        Some(MetadataRecord::of(self.foca.identity(), version, bytes))
+        Some(MetadataRecord::new(self.foca.identity(), version, bytes))
     }
 
     /// Sends one item of metadata to one member.
@@ -438,15 +442,15 @@ impl Engine {
     }
 
     /// Handles foca's notices until no more follow, then sends its datagrams.
-    fn settle(&mut self, now: ClockReading) {
+    fn flush_effects(&mut self, now: ClockReading) {
         while !self.effects.notices.is_empty() {
             for notice in std::mem::take(&mut self.effects.notices) {
                 self.on_notice(notice, now);
             }
         }
         self.on_records();
-        self.report_doubts();
-        self.seeds.on_company(self.is_alone(), now.us);
+        self.report_suspicions();
+        self.seeds.set_alone(self.is_alone(), now.us);
         self.fit_timers();
         for datagram in std::mem::take(&mut self.effects.datagrams) {
             self.send(datagram, now);
@@ -454,13 +458,13 @@ impl Engine {
     }
 
     /// Reports each new suspicion, including those of other members, for which foca has no notification.
-    fn report_doubts(&mut self) {
+    fn report_suspicions(&mut self) {
         let suspected = self.foca.iter_members().filter(|member| member.state() == State::Suspect);
         let doubted: Vec<Identity> = suspected.map(|member| member.id().clone()).collect();
-        for identity in doubted.iter().filter(|identity| !self.doubted.contains(identity)) {
-            write(&self.roster).on_doubted(identity);
+        for identity in doubted.iter().filter(|identity| !self.suspected.contains(identity)) {
+            write(&self.roster).on_suspected(identity);
         }
-        self.doubted = doubted;
+        self.suspected = doubted;
     }
 
     /// Seals and queues a datagram of foca's, except false death notices. foca 2.0.0 sends a death notice at the end of
@@ -469,13 +473,14 @@ impl Engine {
     fn send(&mut self, datagram: Datagram, now: ClockReading) {
         let Datagram { to, gossip, is_death_notice_of } = datagram;
         let state = is_death_notice_of.and_then(|member| self.state_of(&member));
-        let announces =
-            || Codec.decode_header(&gossip[..]).is_ok_and(|it| it.message == Message::Announce);
+        let announces = || {
+            Codec.decode_header(&gossip[..]).is_ok_and(|header| header.message == Message::Announce)
+        };
         if matches!(state, Some(State::Alive | State::Suspect)) || (self.is_deaf && !announces()) {
             return;
         }
-        let datagram = self.envelope.close(&gossip, now.wall_ms);
-        self.copies.add(to, envelope::copy(&datagram).into(), now.us);
+        let datagram = self.sealer.close(&gossip, now.wall_ms);
+        self.retransmits.add(to, envelope::copy(&datagram).into(), now.us);
         self.datagrams.push((to, datagram.into()));
     }
 
@@ -501,35 +506,35 @@ impl Engine {
                     self.warning_due_us = now.us;
                 }
             }
-            FocaEvent::Probed(of, number) => {
-                let probe = SentProbe { of, number, sent_us: now.us, is_answered: false };
+            FocaEvent::Probed(target, number) => {
+                let probe = SentProbe { target, number, sent_us: now.us, is_answered: false };
                 if let Some(ended) = self.probe.replace(probe) {
-                    self.copies.on_probe_ended(ended.is_answered);
-                    if self.state_of(&ended.of) == Some(State::Alive) {
+                    self.retransmits.on_probe_ended(ended.is_answered);
+                    if self.state_of(&ended.target) == Some(State::Alive) {
                         self.unanswered = self.unanswered << 1 | u8::from(!ended.is_answered);
                     }
                 }
                 for suspect in std::mem::take(&mut self.suspects) {
-                    self.look_at(suspect, now);
+                    self.check_refutation(suspect, now);
                 }
             }
             FocaEvent::Answered(identity, number) => {
                 if let Some(probe) = &mut self.probe
-                    && (&probe.of, probe.number) == (&identity, number)
+                    && (&probe.target, probe.number) == (&identity, number)
                 {
                     probe.is_answered = true;
                     write(&self.roster).on_response(&identity, now.us - probe.sent_us);
                 }
-                self.on_heard(&identity, now);
+                self.on_contact(&identity, now);
             }
-            FocaEvent::Heard(identity) => self.on_heard(&identity, now),
+            FocaEvent::Heard(identity) => self.on_contact(&identity, now),
         }
     }
 
     fn on_up(&mut self, identity: &Identity, now: ClockReading) {
-        let metadata = self.metadata_store.of(identity);
+        let metadata = self.metadata_store.get(identity);
         if metadata.is_none() {
-            self.requests.on_lack(now.us);
+            self.requests.on_missing_metadata(now.us);
         }
         write(&self.roster).on_up(identity, metadata, now.wall_ms);
     }
@@ -538,7 +543,7 @@ impl Engine {
     /// instead.
     fn on_down(&mut self, identity: &Identity, now: ClockReading) {
         write(&self.roster).on_down(identity, now.wall_ms);
-        let stretch = self.effects.distances.stretch(identity.address());
+        let stretch = self.effects.round_trips.timeout_factor(identity.address());
         self.is_deaf |=
             now.us - self.heard_us >= 1_000 * self.profile.timers().suspicion_ms * stretch;
         let living = self.foca.iter_members().map(foca::Member::id);
@@ -550,16 +555,16 @@ impl Engine {
         }
     }
 
-    fn on_heard(&mut self, identity: &Identity, now: ClockReading) {
+    fn on_contact(&mut self, identity: &Identity, now: ClockReading) {
         if let Some(index) = self.suspects.iter().position(|suspect| suspect == identity) {
             let suspect = self.suspects.swap_remove(index);
-            self.look_at(suspect, now);
+            self.check_refutation(suspect, now);
         }
     }
 
     /// Marks a suspect as refuted once foca considers it alive, because then its own response to the suspicion has
     /// arrived.
-    fn look_at(&mut self, suspect: Identity, now: ClockReading) {
+    fn check_refutation(&mut self, suspect: Identity, now: ClockReading) {
         match self.state_of(&suspect) {
             Some(State::Alive) => write(&self.roster).on_refuted(&suspect, now.wall_ms),
             Some(State::Suspect) => self.suspects.push(suspect),
@@ -587,15 +592,15 @@ impl Engine {
                 tracing::debug!(%error, "cannot skip ahead to a later incarnation");
             }
         }
-        self.forget_the_dead();
-        self.show_own_life(now);
+        self.forget_dead_members();
+        self.announce_incarnation(now);
     }
 
     /// Announces the incarnation that this member has just begun.
-    fn show_own_life(&mut self, now: ClockReading) {
+    fn announce_incarnation(&mut self, now: ClockReading) {
         let identity = self.foca.identity().clone();
         self.republish(now);
-        let metadata = self.metadata_store.of(&identity);
+        let metadata = self.metadata_store.get(&identity);
         write(&self.roster).on_up(&identity, metadata, now.wall_ms);
     }
 
@@ -603,7 +608,7 @@ impl Engine {
     /// members that it considers dead may only have been out of its reach. If it spread those deaths, the others would
     /// believe them, because a death needs no proof (SWIM §4.2). Instead, it asks the presumed dead whether they are
     /// alive.
-    fn forget_the_dead(&mut self) {
+    fn forget_dead_members(&mut self) {
         let is_down = |member: &foca::Member<Identity>| member.state() == State::Down;
         let members = self.foca.iter_membership_state().cloned();
         let (dead, living): (Vec<_>, Vec<_>) = members.partition(is_down);
@@ -642,13 +647,13 @@ impl Engine {
         self.metadata_store.shrink(|name| {
             self.roster.read().unwrap_or_else(PoisonError::into_inner).member(name).is_some()
         });
-        for (asker, known) in self.metadata_store.take_asked() {
+        for (asker, known) in self.metadata_store.take_requested() {
             self.respond(&asker, known);
         }
     }
 
     fn respond(&mut self, asker: &Identity, known: MetadataVersion) {
-        if let Some(record) = self.own_record().filter(|own| own.edition > known) {
+        if let Some(record) = self.own_record().filter(|own| own.version > known) {
             self.send_item(asker, &record.encode());
         }
     }

@@ -55,7 +55,7 @@ enum ProtectionMode {
 }
 
 impl ProtectionMode {
-    fn of(cluster: &str, keyring: Option<&Keyring>) -> Self {
+    fn new(cluster: &str, keyring: Option<&Keyring>) -> Self {
         match keyring {
             Some(keyring) => {
                 let sealing = |key| SealingKey::new(key, cluster);
@@ -105,7 +105,7 @@ impl DatagramSealer {
         identity: &Identity,
         seed: u64,
     ) -> Self {
-        let kind = ProtectionMode::of(cluster, keyring);
+        let kind = ProtectionMode::new(cluster, keyring);
         let (window, cluster_filter) = (ReplayWindow::default(), ClusterFilter::default());
         Self { kind, stream: stream(identity, seed), number: 0, window, cluster_filter }
     }
@@ -129,7 +129,7 @@ impl DatagramSealer {
 
     /// Uses other keys from now on. The nonces go on, so none is ever used twice.
     pub(crate) fn rekey(&mut self, cluster: &str, keyring: &Keyring) {
-        self.kind = ProtectionMode::of(cluster, Some(keyring));
+        self.kind = ProtectionMode::new(cluster, Some(keyring));
     }
 
     /// Returns the id of the key that seals. It doesn't reveal the key.

@@ -36,12 +36,12 @@ pub enum KeyringError {
         source: io::Error,
     },
     /// A line isn't a valid key.
-    #[error("line {line} of the keyring {fault}")]
+    #[error("line {line} of the keyring {error}")]
     Line {
         /// The line number, from 1.
         line: usize,
         /// What is wrong with the line.
-        fault: KeyParseError,
+        error: KeyParseError,
     },
     /// No line contains a key.
     #[error("the keyring has no key")]
@@ -97,9 +97,9 @@ impl Keyring {
             if content.is_empty() {
                 continue;
             }
-            let key = parse_key(content).map_err(|fault| KeyringError::Line { line, fault })?;
+            let key = parse_key(content).map_err(|error| KeyringError::Line { line, error })?;
             if keys.contains(&key) {
-                return Err(KeyringError::Line { line, fault: KeyParseError::Repeated });
+                return Err(KeyringError::Line { line, error: KeyParseError::Repeated });
             }
             keys.push(key);
         }
@@ -143,7 +143,7 @@ fn parse_key(text: &str) -> Result<[u8; KEY_BYTES], KeyParseError> {
 fn warn_if_open_to_others(path: &Path) {
     use std::os::unix::fs::MetadataExt as _;
     if let Ok(metadata) = fs::metadata(path)
-        && let Some(allowed) = too_open(metadata.uid(), metadata.mode())
+        && let Some(allowed) = stricter_mode(metadata.uid(), metadata.mode())
     {
         tracing::warn!(
             path = %path.display(),
@@ -155,7 +155,7 @@ fn warn_if_open_to_others(path: &Path) {
 
 /// Returns the mode that a file of this owner should have, if it lets other users read or change it.
 #[cfg(unix)]
-fn too_open(owner: u32, mode: u32) -> Option<u32> {
+fn stricter_mode(owner: u32, mode: u32) -> Option<u32> {
     let allowed = if owner == 0 { 0o640 } else { 0o600 };
     (mode & 0o077 & !allowed != 0).then_some(allowed)
 }
@@ -226,7 +226,7 @@ mod tests {
             (999, 0o100_600, None),
             (999, 0o100_640, Some(0o600)),
         ] {
-            assert_eq!(too_open(owner, mode), expected, "{owner} {mode:o}");
+            assert_eq!(stricter_mode(owner, mode), expected, "{owner} {mode:o}");
         }
     }
 

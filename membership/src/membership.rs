@@ -101,7 +101,7 @@ impl Membership {
     /// Sets the name, `host:port`, that resolved to [`Options::advertise`]. It is looked up again along with the seeds.
     /// When it resolves to another address, for example because a container got a new one, this member continues there
     /// as a later incarnation.
-    pub fn answers_to(&self, name: String) {
+    pub fn set_advertised_name(&self, name: String) {
         self.shared.update(|updates| updates.own_name = Some(name));
     }
 

@@ -40,7 +40,7 @@ const ASKED_MAX: usize = 64;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct MetadataRecord {
     pub(crate) name: Arc<str>,
-    pub(crate) edition: MetadataVersion,
+    pub(crate) version: MetadataVersion,
     pub(crate) bytes: Bytes,
 }
 
@@ -85,13 +85,13 @@ enum BroadcastItemV1<'a> {
 }
 
 impl MetadataRecord {
-    pub(crate) fn of(identity: &Identity, version: u64, bytes: Bytes) -> Self {
-        let edition = MetadataVersion { incarnation: identity.incarnation(), version };
-        Self { name: identity.shared_name(), edition, bytes }
+    pub(crate) fn new(identity: &Identity, version: u64, bytes: Bytes) -> Self {
+        let version = MetadataVersion { incarnation: identity.incarnation(), version };
+        Self { name: identity.shared_name(), version, bytes }
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let MetadataVersion { incarnation, version } = self.edition;
+        let MetadataVersion { incarnation, version } = self.version;
         encode(&BroadcastItemV1::Record {
             name: &self.name,
             incarnation,
@@ -135,29 +135,29 @@ struct StoreState {
     /// The records that arrived since they were last taken.
     fresh: Vec<MetadataRecord>,
     /// The members that asked for this member's metadata, and the version that they have.
-    asked: Vec<(Identity, MetadataVersion)>,
+    requested: Vec<(Identity, MetadataVersion)>,
 }
 
 impl MetadataStore {
     /// Returns the metadata that exactly this incarnation published last.
-    pub(crate) fn of(&self, identity: &Identity) -> Option<Bytes> {
+    pub(crate) fn get(&self, identity: &Identity) -> Option<Bytes> {
         let state = self.state();
         let record = state.latest.get(identity.name())?;
-        let is_its = record.edition.incarnation == identity.incarnation();
+        let is_its = record.version.incarnation == identity.incarnation();
         is_its.then(|| record.bytes.clone())
     }
 
     /// Returns the latest known version under this name, or the default version if none is known.
     pub(crate) fn edition(&self, name: &str) -> MetadataVersion {
-        self.state().latest.get(name).map_or_else(MetadataVersion::default, |record| record.edition)
+        self.state().latest.get(name).map_or_else(MetadataVersion::default, |record| record.version)
     }
 
     pub(crate) fn take_fresh(&self) -> Vec<MetadataRecord> {
         std::mem::take(&mut self.state().fresh)
     }
 
-    pub(crate) fn take_asked(&self) -> Vec<(Identity, MetadataVersion)> {
-        std::mem::take(&mut self.state().asked)
+    pub(crate) fn take_requested(&self) -> Vec<(Identity, MetadataVersion)> {
+        std::mem::take(&mut self.state().requested)
     }
 
     /// Drops the records of unknown members if there are too many records.
@@ -176,9 +176,9 @@ impl MetadataStore {
 impl StoreState {
     /// Keeps the record if it is later than the known one, and returns whether it was kept.
     fn on_record(&mut self, record: MetadataRecord) -> bool {
-        let known = self.latest.get(&record.name).map(|known| known.edition);
+        let known = self.latest.get(&record.name).map(|known| known.version);
         let has_room = known.is_some() || self.latest.len() <= RECORDS_MAX;
-        if !has_room || known.is_some_and(|known| known >= record.edition) {
+        if !has_room || known.is_some_and(|known| known >= record.version) {
             return false;
         }
         self.latest.insert(record.name.clone(), record.clone());
@@ -191,12 +191,12 @@ impl StoreState {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct BroadcastKey {
     name: Arc<str>,
-    edition: MetadataVersion,
+    version: MetadataVersion,
 }
 
 impl Invalidates for BroadcastKey {
     fn invalidates(&self, other: &Self) -> bool {
-        self.name == other.name && self.edition >= other.edition
+        self.name == other.name && self.version >= other.version
     }
 }
 
@@ -217,20 +217,22 @@ impl BroadcastHandler<Identity> for MetadataStore {
                     return Err(BroadcastItemError::TooLong(bytes.len()));
                 }
                 Identity::check_name(name)?;
-                let edition = MetadataVersion { incarnation, version };
-                let key = BroadcastKey { name: name.into(), edition };
+                let version = MetadataVersion { incarnation, version };
+                let key = BroadcastKey { name: name.into(), version };
                 let bytes = Bytes::copy_from_slice(bytes);
                 let is_new = self.state().on_record(MetadataRecord {
                     name: key.name.clone(),
-                    edition,
+                    version,
                     bytes,
                 });
                 Ok((is_new || sender.is_none()).then_some(key))
             }
             (BroadcastItemV1::Request { incarnation, version }, Some(sender)) => {
                 let mut state = self.state();
-                if state.asked.len() < ASKED_MAX {
-                    state.asked.push((sender.clone(), MetadataVersion { incarnation, version }));
+                if state.requested.len() < ASKED_MAX {
+                    state
+                        .requested
+                        .push((sender.clone(), MetadataVersion { incarnation, version }));
                 }
                 Ok(None)
             }
@@ -252,13 +254,13 @@ mod tests {
     }
 
     fn record(incarnation: u64, version: u64, bytes: &'static [u8]) -> Vec<u8> {
-        let edition = MetadataVersion { incarnation, version };
-        MetadataRecord { name: "n1".into(), edition, bytes: Bytes::from_static(bytes) }.encode()
+        let version = MetadataVersion { incarnation, version };
+        MetadataRecord { name: "n1".into(), version, bytes: Bytes::from_static(bytes) }.encode()
     }
 
     #[test]
     fn items_have_their_golden_bytes() {
-        let item = MetadataRecord::of(&n1(), 3, Bytes::from_static(b"abc")).encode();
+        let item = MetadataRecord::new(&n1(), 3, Bytes::from_static(b"abc")).encode();
         let golden = [
             "01",                   // version
             "00000000",             // bulletin
@@ -284,7 +286,7 @@ mod tests {
         assert_eq!(take(&record(0x0102, 2, b"2")), None, "known");
         assert_eq!(take(&record(0x0102, 1, b"1")), None, "stale");
         assert_eq!(take(&record(0x0101, 9, b"0")), None, "of an earlier life");
-        assert_eq!(metadata_store.of(&n1()).unwrap(), "2");
+        assert_eq!(metadata_store.get(&n1()).unwrap(), "2");
         assert_eq!(metadata_store.take_fresh().len(), 2);
     }
 
@@ -292,7 +294,7 @@ mod tests {
     fn metadata_is_never_shown_of_another_life() {
         let mut metadata_store = MetadataStore::default();
         metadata_store.receive_item(&record(0x0103, 1, b"later"), Some(&n1())).unwrap();
-        assert_eq!(metadata_store.of(&n1()), None);
+        assert_eq!(metadata_store.get(&n1()), None);
     }
 
     #[test]
@@ -314,12 +316,12 @@ mod tests {
         }
         let spaced = MetadataRecord {
             name: "n 1".into(),
-            edition: MetadataVersion::default(),
+            version: MetadataVersion::default(),
             bytes: "".into(),
         };
         assert!(metadata_store.receive_item(&spaced.encode(), Some(&n1())).is_err());
         let bytes = Bytes::from(vec![0; METADATA_BYTES_MAX + 1]);
-        let long = MetadataRecord { name: "n".into(), edition: MetadataVersion::default(), bytes };
+        let long = MetadataRecord { name: "n".into(), version: MetadataVersion::default(), bytes };
         assert!(matches!(
             metadata_store.receive_item(&long.encode(), Some(&n1())),
             Err(BroadcastItemError::TooLong(769))
@@ -330,7 +332,7 @@ mod tests {
                 .receive_item(&encode_request(MetadataVersion::default()), Some(&n1()))
                 .unwrap();
         }
-        assert_eq!(metadata_store.take_asked().len(), ASKED_MAX);
+        assert_eq!(metadata_store.take_requested().len(), ASKED_MAX);
     }
 
     #[test]
@@ -339,7 +341,7 @@ mod tests {
         for number in 0..2 * RECORDS_MAX {
             let name = Arc::from(format!("n{number}"));
             let item =
-                MetadataRecord { name, edition: MetadataVersion::default(), bytes: "".into() }
+                MetadataRecord { name, version: MetadataVersion::default(), bytes: "".into() }
                     .encode();
             metadata_store.receive_item(&item, Some(&n1())).unwrap();
         }

@@ -32,7 +32,7 @@ impl MetadataRequestSchedule {
 
     /// Schedules a request after a member appeared without metadata. The delay gives gossip time to
     /// bring it.
-    pub(crate) fn on_lack(&mut self, now_us: u64) {
+    pub(crate) fn on_missing_metadata(&mut self, now_us: u64) {
         self.pause_us = self.first_us;
         self.due_us = self.due_us.min(now_us + self.first_us);
     }
@@ -83,7 +83,7 @@ mod tests {
     fn each_that_lacks_is_asked_in_turn() {
         let members = members(6);
         let mut requests = MetadataRequestSchedule::new(TimingProfile::Lan.timers());
-        requests.on_lack(0);
+        requests.on_missing_metadata(0);
         assert_eq!(requests.due_us, 100_000);
         let chosen = requests.take_due(100_000, members.iter());
         assert_eq!(names(&chosen), ["n1", "n2", "n3", "n4"]);

@@ -36,7 +36,7 @@ impl Roster {
     pub(crate) fn on_up(&mut self, identity: &Identity, metadata: Option<Bytes>, wall_ms: u64) {
         let known = self.members.get(identity.name());
         let is_known = known.is_some();
-        if known.is_some_and(|known| !gives_way(known, identity)) {
+        if known.is_some_and(|known| !is_superseded(known, identity)) {
             return;
         }
         let member = Member {
@@ -72,7 +72,7 @@ impl Roster {
     }
 
     /// Reports that some member suspects this incarnation.
-    pub(crate) fn on_doubted(&mut self, identity: &Identity) {
+    pub(crate) fn on_suspected(&mut self, identity: &Identity) {
         let Some(member) = self.living(identity) else { return };
         let event = Event::Doubted(member.clone());
         self.events.push(event);
@@ -94,7 +94,7 @@ impl Roster {
     /// starts its new incarnation, and that would be mistaken for part of the old one.
     pub(crate) fn on_metadata(&mut self, record: &MetadataRecord) {
         let Some(member) = self.members.get_mut(&record.name) else { return };
-        let is_its = member.identity.incarnation() == record.edition.incarnation;
+        let is_its = member.identity.incarnation() == record.version.incarnation;
         let is_over = member.state == MemberState::Down && member.metadata.is_some();
         if is_its && !is_over && member.metadata.as_ref() != Some(&record.bytes) {
             member.metadata = Some(record.bytes.clone());
@@ -141,7 +141,7 @@ impl Roster {
 }
 
 /// Returns whether a newly seen incarnation replaces the known one of the same name.
-fn gives_way(known: &Member, seen: &Identity) -> bool {
+fn is_superseded(known: &Member, seen: &Identity) -> bool {
     known.state == MemberState::Down || seen.incarnation() > known.identity.incarnation()
 }
 
@@ -151,9 +151,9 @@ mod tests {
     use crate::metadata::MetadataVersion;
 
     fn record(of: &Identity, bytes: &'static [u8]) -> MetadataRecord {
-        let edition =
+        let version =
             MetadataVersion { incarnation: of.incarnation(), ..MetadataVersion::default() };
-        MetadataRecord { name: of.shared_name(), edition, bytes: Bytes::from_static(bytes) }
+        MetadataRecord { name: of.shared_name(), version, bytes: Bytes::from_static(bytes) }
     }
 
     fn metadata(roster: &Roster) -> Option<&[u8]> {

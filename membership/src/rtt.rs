@@ -21,13 +21,13 @@ pub(crate) struct RoundTripTimes {
     /// The address, number and time of the last probes, µs.
     probes: VecDeque<(SocketAddr, u8, u64)>,
     /// The last round trips to each address, µs.
-    trips: BTreeMap<SocketAddr, VecDeque<u64>>,
+    samples: BTreeMap<SocketAddr, VecDeque<u64>>,
 }
 
 impl RoundTripTimes {
     /// Creates the state for a profile that allows `allowed_ms` for a response, which must not be zero.
     pub(crate) fn new(allowed_ms: u64) -> Self {
-        Self { allowed_us: 1_000 * allowed_ms, probes: VecDeque::new(), trips: BTreeMap::new() }
+        Self { allowed_us: 1_000 * allowed_ms, probes: VecDeque::new(), samples: BTreeMap::new() }
     }
 
     /// Records that a probe was sent.
@@ -40,7 +40,7 @@ impl RoundTripTimes {
     pub(crate) fn on_response(&mut self, from: SocketAddr, number: u8, now_us: u64) {
         let probe = self.probes.iter().find(|probe| (probe.0, probe.1) == (from, number));
         if let Some((.., sent_us)) = probe {
-            let trips = self.trips.entry(from).or_default();
+            let trips = self.samples.entry(from).or_default();
             trips.truncate(SAMPLES - 1);
             trips.push_front(now_us - sent_us);
         }
@@ -48,12 +48,12 @@ impl RoundTripTimes {
 
     /// Forgets the round trips to an address.
     pub(crate) fn forget(&mut self, address: SocketAddr) {
-        self.trips.remove(&address);
+        self.samples.remove(&address);
     }
 
     /// Returns the factor for the timers that wait for this member. It leaves a quarter of the round trip for jitter.
-    pub(crate) fn stretch(&self, of: SocketAddr) -> u64 {
-        let Some(trips) = self.trips.get(&of) else { return 1 };
+    pub(crate) fn timeout_factor(&self, of: SocketAddr) -> u64 {
+        let Some(trips) = self.samples.get(&of) else { return 1 };
         let trip_us = trips.iter().min().unwrap_or(&0);
         let most = if trips.len() > 1 { STRETCH_MAX } else { FIRST_STRETCH_MAX };
         (trip_us + trip_us / 4).div_ceil(self.allowed_us).clamp(1, most)

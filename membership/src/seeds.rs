@@ -43,18 +43,18 @@ impl AnnounceSchedule {
     pub(crate) fn replace(&mut self, addresses: Vec<SocketAddr>, now_us: u64) {
         if addresses != self.addresses {
             self.addresses = addresses;
-            self.hurry(now_us);
+            self.announce_soon(now_us);
         }
     }
 
     /// Records whether this member is alone.
-    pub(crate) fn on_company(&mut self, is_alone: bool, now_us: u64) {
+    pub(crate) fn set_alone(&mut self, is_alone: bool, now_us: u64) {
         if is_alone == self.is_alone {
             return;
         }
         self.is_alone = is_alone;
         self.due_us = now_us + COMPANY_EVERY_US;
-        self.hurry(now_us);
+        self.announce_soon(now_us);
     }
 
     /// Returns the addresses to announce this member to now. `is_seen` tells whether an address
@@ -80,7 +80,7 @@ impl AnnounceSchedule {
         index.map(|index| unseen[index]).into_iter().collect()
     }
 
-    fn hurry(&mut self, now_us: u64) {
+    fn announce_soon(&mut self, now_us: u64) {
         if self.is_alone {
             self.pause_us = self.first_us;
             self.due_us = now_us;
@@ -119,7 +119,7 @@ mod tests {
     #[test]
     fn in_company_it_looks_for_one_unseen_seed_at_a_time() {
         let (mut seeds, addresses) = seeds(3);
-        seeds.on_company(false, 0);
+        seeds.set_alone(false, 0);
         let mut looked_for = Vec::new();
         for turn in 1..=4 {
             looked_for.extend(seeds.take_due(turn * COMPANY_EVERY_US, |seed| seed == addresses[1]));
@@ -131,8 +131,8 @@ mod tests {
     #[test]
     fn who_is_left_alone_announces_itself_at_once() {
         let (mut seeds, addresses) = seeds(1);
-        seeds.on_company(false, 0);
-        seeds.on_company(true, 7);
+        seeds.set_alone(false, 0);
+        seeds.set_alone(true, 7);
         assert_eq!(seeds.take_due(7, |_| false), addresses);
     }
 }

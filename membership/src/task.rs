@@ -148,7 +148,7 @@ enum WakeReason {
 impl GossipTask {
     async fn run(mut self, mut inbox: mpsc::Receiver<StopCommand>) {
         loop {
-            match self.turn(&mut inbox).await {
+            match self.wait_for_work(&mut inbox).await {
                 WakeReason::Datagrams | WakeReason::Time => {}
                 WakeReason::Updates => self.apply_updates(),
                 WakeReason::Seeds(addresses) => self.take_seeds(addresses),
@@ -164,12 +164,12 @@ impl GossipTask {
                 }
                 WakeReason::End(None) => return,
             }
-            self.work();
+            self.run_due_work();
         }
     }
 
     /// Waits until there is something to do. Datagrams are handled right away.
-    async fn turn(&mut self, inbox: &mut mpsc::Receiver<StopCommand>) -> WakeReason {
+    async fn wait_for_work(&mut self, inbox: &mut mpsc::Receiver<StopCommand>) -> WakeReason {
         let is_alone = self.engine.is_alone();
         let deadline = self.instant(self.engine.deadline_us());
         let Self { engine, socket, clock, zero, shared, lookup, .. } = self;
@@ -185,7 +185,7 @@ impl GossipTask {
     }
 
     /// Runs everything that is due, then sends the resulting datagrams and events.
-    fn work(&mut self) {
+    fn run_due_work(&mut self) {
         // Read the waiting datagrams first, so that their responses count before a probe is declared failed.
         let mut context = Context::from_waker(std::task::Waker::noop());
         let Self { engine, socket, clock, zero, .. } = self;
@@ -194,10 +194,10 @@ impl GossipTask {
         if self.engine.deadline_us() <= now.us {
             self.engine.on_time(now);
         }
-        self.hand_out();
+        self.send_outputs();
     }
 
-    fn hand_out(&mut self) {
+    fn send_outputs(&mut self) {
         for (to, datagram) in self.engine.take_datagrams() {
             let sent = self.socket.try_send(&datagram, to);
             self.engine.on_sent(sent.is_ok());
@@ -247,7 +247,7 @@ impl GossipTask {
     async fn leave(&mut self, timeout: Duration) {
         let end = Instant::now() + timeout;
         self.engine.leave(self.now());
-        self.hand_out();
+        self.send_outputs();
         while !self.engine.has_left() && Instant::now() < end {
             let deadline = self.instant(self.engine.deadline_us()).min(end);
             let Self { engine, socket, clock, zero, .. } = self;
@@ -256,7 +256,7 @@ impl GossipTask {
                 () = sleep_until(deadline) => {}
             }
             self.engine.on_time(self.now());
-            self.hand_out();
+            self.send_outputs();
         }
     }
 

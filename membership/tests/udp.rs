@@ -59,8 +59,8 @@ async fn until(what: &str, is_so: impl Fn() -> bool) {
     wait_for_async(what, TIMEOUT, async || is_so()).await;
 }
 
-fn sees(viewer: &Membership, name: &str, wanted: MemberState) -> bool {
-    viewer.member(name).is_some_and(|member| member.state == wanted)
+fn sees(viewer: &Membership, name: &str, member_state: MemberState) -> bool {
+    viewer.member(name).is_some_and(|member| member.state == member_state)
 }
 
 async fn event(
@@ -231,7 +231,7 @@ async fn a_member_whose_name_led_to_a_former_address_is_found_once_it_leads_to_i
     let options = Options { advertise: former, ..options("n2", listen, &[seed]) };
     let environment = Environment { net: Arc::new(OneNameResolver(listen)), ..environment() };
     let n2 = Membership::open(options, environment).await.unwrap();
-    n2.answers_to("n2.example:8771".to_owned());
+    n2.set_advertised_name("n2.example:8771".to_owned());
     until("it is reached there", || {
         let is_there = |member: Member| member.identity.address() == listen;
         n1.member("n2").is_some_and(is_there) && sees(&n1, "n2", MemberState::Alive)

@@ -70,7 +70,10 @@ impl Transfers {
     /// Records that a snapshot of about this length is being prepared for a peer.
     pub(crate) fn begin(&self, peer: PeerId, index: LogIndex, length: u64) {
         let (mut transfers, now) = (self.lock(), Instant::now());
-        if transfers.get(&peer).is_none_or(|it| it.index != index || it.deadline.is_none()) {
+        if transfers
+            .get(&peer)
+            .is_none_or(|transfer| transfer.index != index || transfer.deadline.is_none())
+        {
             let transfer = Transfer {
                 index,
                 length,
@@ -87,17 +90,17 @@ impl Transfers {
     }
 
     /// Records that the preparation has ended.
-    pub(crate) fn note_prepared(&self, peer: PeerId) {
-        self.lock().entry(peer).and_modify(|it| it.is_prepared = true);
+    pub(crate) fn record_prepared(&self, peer: PeerId) {
+        self.lock().entry(peer).and_modify(|transfer| transfer.is_prepared = true);
     }
 
     /// Whether a follower waits while this replica reads a snapshot for it, which shows no progress.
     pub(crate) fn is_any_being_prepared(&self) -> bool {
-        self.lock().values().any(|it| it.is_active() && !it.is_prepared)
+        self.lock().values().any(|transfer| transfer.is_active() && !transfer.is_prepared)
     }
 
     /// Records how much of that snapshot the peer has received, and the snapshot's exact length.
-    pub(crate) fn note(&self, peer: PeerId, received: u64, length: u64) {
+    pub(crate) fn record(&self, peer: PeerId, received: u64, length: u64) {
         let (mut transfers, now) = (self.lock(), Instant::now());
         let Some(transfer) = transfers.get_mut(&peer) else { return };
         if received > transfer.received {
@@ -109,15 +112,15 @@ impl Transfers {
     }
 
     /// Returns the last index of the last snapshot that this peer has received bytes of, and their number.
-    pub(crate) fn by(&self, peer: PeerId) -> (LogIndex, u64) {
+    pub(crate) fn last_index_received_by(&self, peer: PeerId) -> (LogIndex, u64) {
         let transfers = self.lock();
-        let begun = transfers.get(&peer).filter(|it| it.received > 0);
-        begun.map_or((0, 0), |it| (it.index, it.received))
+        let begun = transfers.get(&peer).filter(|transfer| transfer.received > 0);
+        begun.map_or((0, 0), |transfer| (transfer.index, transfer.received))
     }
 
     /// Forgets how much this peer has received, so that it counts as progress again.
     pub(crate) fn forget(&self, peer: PeerId) {
-        self.lock().entry(peer).and_modify(|it| it.received = 0);
+        self.lock().entry(peer).and_modify(|transfer| transfer.received = 0);
     }
 
     /// Whether a follower needs the log after its snapshot.
@@ -128,14 +131,16 @@ impl Transfers {
     /// The followers that are catching up.
     pub(crate) fn active(&self) -> Vec<SnapshotTransfer> {
         let transfers = self.lock();
-        let active = transfers.iter().filter(|(_, it)| it.is_active() && it.received > 0);
-        let progress = |(peer, it): (&PeerId, &Transfer)| {
-            let ms = u64::try_from((it.received_at - it.began_at).as_millis()).unwrap_or(u64::MAX);
+        let active =
+            transfers.iter().filter(|(_, transfer)| transfer.is_active() && transfer.received > 0);
+        let progress = |(peer, transfer): (&PeerId, &Transfer)| {
+            let ms = u64::try_from((transfer.received_at - transfer.began_at).as_millis())
+                .unwrap_or(u64::MAX);
             SnapshotTransfer {
                 peer: *peer,
-                received_bytes: it.received,
-                total_bytes: it.length,
-                bytes_per_second: it.received.saturating_mul(1000) / ms.max(1),
+                received_bytes: transfer.received,
+                total_bytes: transfer.length,
+                bytes_per_second: transfer.received.saturating_mul(1000) / ms.max(1),
             }
         };
         active.map(progress).collect()
@@ -151,17 +156,22 @@ impl Transfers {
     ) -> Option<LogIndex> {
         let mut transfers = self.lock();
         transfers.retain(|peer, _| matched.contains_key(peer));
-        for (peer, it) in transfers.iter_mut().filter(|(_, it)| it.deadline.is_some()) {
-            if matched[peer] > it.matched && matched[peer] >= it.index {
-                it.deadline = Some(Instant::now() + PROGRESS_TIMEOUT);
+        for (peer, transfer) in
+            transfers.iter_mut().filter(|(_, transfer)| transfer.deadline.is_some())
+        {
+            if matched[peer] > transfer.matched && matched[peer] >= transfer.index {
+                transfer.deadline = Some(Instant::now() + PROGRESS_TIMEOUT);
             }
-            it.matched = matched[peer];
-            it.deadline.take_if(|_| it.matched >= it.target);
-            it.target = committed;
+            transfer.matched = matched[peer];
+            transfer.deadline.take_if(|_| transfer.matched >= transfer.target);
+            transfer.target = committed;
         }
-        let needs = transfers.values().filter(|it| it.is_active());
-        let needs = needs.map(|it| (it.index.max(it.matched), it.length));
-        needs.filter(|(index, length)| bytes_since(*index) / 2 <= *length).map(|it| it.0).min()
+        let needs = transfers.values().filter(|transfer| transfer.is_active());
+        let needs = needs.map(|transfer| (transfer.index.max(transfer.matched), transfer.length));
+        needs
+            .filter(|(index, length)| bytes_since(*index) / 2 <= *length)
+            .map(|entry| entry.0)
+            .min()
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<PeerId, Transfer>> {
@@ -185,7 +195,7 @@ mod tests {
         let transfers = Transfers::default();
         transfers.begin(7, 100, 500);
         assert!(transfers.is_any_being_prepared());
-        transfers.note_prepared(7);
+        transfers.record_prepared(7);
         transfers.begin(7, 100, 500);
         assert!(!transfers.is_any_being_prepared());
         transfers.begin(8, 100, 500);
@@ -198,7 +208,7 @@ mod tests {
         let transfers = Transfers::default();
         transfers.begin(7, 100, 500);
         assert_eq!(limit(&transfers, 3, 200), Some(100));
-        transfers.note(7, 500, 500);
+        transfers.record(7, 500, 500);
         assert_eq!(limit(&transfers, 150, 300), Some(150));
         assert_eq!(limit(&transfers, 300, 310), None);
         assert!(transfers.active().is_empty());
@@ -208,7 +218,7 @@ mod tests {
     async fn the_log_is_given_up_at_twice_the_snapshot_and_without_progress() {
         let transfers = Transfers::default();
         transfers.begin(7, 100, 500);
-        transfers.note(7, 10, 500);
+        transfers.record(7, 10, 500);
         assert_eq!(limit(&transfers, 3, 1_100), Some(100));
         assert_eq!(limit(&transfers, 3, 1_102), None);
         advance(PROGRESS_TIMEOUT).await;

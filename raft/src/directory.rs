@@ -153,7 +153,7 @@ impl DataDirectory {
     ///
     /// # Errors
     /// Those of [`read_cell`] and [`write_cell`].
-    pub fn note_machine(&self, version: u32) -> Result<(), OpenError> {
+    pub fn record_machine(&self, version: u32) -> Result<(), OpenError> {
         if self.machine()? == Some(version) {
             return Ok(());
         }
@@ -386,9 +386,9 @@ mod tests {
     fn a_log_is_taken_up_by_builds_that_know_its_version_alone() {
         let disk = Arc::new(MemoryDisk::new(PowerLossMode::Lose, 1));
         let mut directory = open(&disk, identity(7, "prod", "a")).unwrap();
-        directory.note_machine(4).unwrap();
+        directory.record_machine(4).unwrap();
         assert_eq!(directory.log_version(3).unwrap(), 0, "it was in no cluster: there is no log");
-        directory.note_machine(3).unwrap();
+        directory.record_machine(3).unwrap();
         directory.bind_to_cluster(9).unwrap();
         drop(directory);
         disk.crash(2);

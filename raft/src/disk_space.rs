@@ -181,7 +181,7 @@ impl SpaceManager {
             && !estimate.is_purge_late;
         let has_space = fits && !is_too_large;
         if !has_space {
-            self.machine.note_stall();
+            self.machine.record_stall();
         }
         has_space
     }
@@ -210,7 +210,7 @@ impl SpaceManager {
         let has_taken_log = self.log.first_index() <= taken;
         let is_late =
             |(index, at): (LogIndex, Instant)| index == taken && at.elapsed() >= PURGE_TIMEOUT;
-        let is_purge_late = has_taken_log && self.purge_asked().is_some_and(is_late);
+        let is_purge_late = has_taken_log && self.requested_purge().is_some_and(is_late);
         let purge_helps = can_purge
             && has_taken_log
             && !is_purge_late
@@ -234,7 +234,7 @@ impl SpaceManager {
         })
     }
 
-    fn purge_asked(&self) -> std::sync::MutexGuard<'_, Option<(LogIndex, Instant)>> {
+    fn requested_purge(&self) -> std::sync::MutexGuard<'_, Option<(LogIndex, Instant)>> {
         self.purge_asked.lock().expect("no holder of this lock panics")
     }
 
@@ -339,9 +339,10 @@ impl SpaceManager {
         let limit = self.purge_limit(raft).unwrap_or(taken);
         let index = match self.estimate(None) {
             Some(estimate) if estimate.purge_helps => {
-                let mut asked = self.purge_asked();
-                *asked =
-                    asked.filter(|(index, _)| *index == taken).or(Some((taken, Instant::now())));
+                let mut requested_purge = self.requested_purge();
+                *requested_purge = requested_purge
+                    .filter(|(index, _)| *index == taken)
+                    .or(Some((taken, Instant::now())));
                 Some(taken)
             }
             _ => {

@@ -205,7 +205,7 @@ impl Fence {
             differs(id) || id == state.me && members().any(|other| differs(other.id))
         };
         let those =
-            |is: &dyn Fn(PeerId) -> bool| members().filter(|it| is(it.id)).cloned().collect();
+            |is: &dyn Fn(PeerId) -> bool| members().filter(|peer| is(peer.id)).cloned().collect();
         Divergence {
             differing: those(&|id| is_fenced(id) || has_other_log(id) || has_other_hash(id)),
             outvoted: those(&is_outvoted),

@@ -24,7 +24,7 @@ impl Histogram {
     }
 
     /// Records a duration.
-    pub fn note(&self, took: Duration) {
+    pub fn record(&self, took: Duration) {
         let is_in = |bound_ms: &u64| took <= Duration::from_millis(*bound_ms);
         let index = self.bounds_ms.iter().position(is_in).unwrap_or(BOUNDS);
         self.counts[index].fetch_add(1, Ordering::Relaxed);
@@ -64,7 +64,9 @@ impl HistogramSnapshot {
     pub fn since(&self, earlier: &Self) -> Self {
         Self {
             bounds_ms: self.bounds_ms,
-            counts: array::from_fn(|it| self.counts[it].saturating_sub(earlier.counts[it])),
+            counts: array::from_fn(|number| {
+                self.counts[number].saturating_sub(earlier.counts[number])
+            }),
             sum: self.sum.saturating_sub(earlier.sum),
         }
     }
@@ -85,13 +87,13 @@ mod tests {
     fn each_duration_is_in_the_first_bucket_that_is_long_enough() {
         let timer = Histogram::new([1, 2, 3, 4, 5, 6, 7, 8, 9, 100]);
         for ms in [0, 1, 2, 100, 101, 5_000] {
-            timer.note(Duration::from_millis(ms));
+            timer.record(Duration::from_millis(ms));
         }
         let timings = timer.timings();
         assert_eq!(timings.counts, [2, 1, 0, 0, 0, 0, 0, 0, 0, 1, 2]);
         assert_eq!((timings.count(), timings.sum), (6, Duration::from_millis(5_204)));
         assert_eq!([timings.above(1), timings.above(9), timings.above(100)], [4, 3, 2]);
-        timer.note(Duration::from_millis(200));
+        timer.record(Duration::from_millis(200));
         assert_eq!(timer.timings().since(&timings).sum, Duration::from_millis(200));
     }
 }

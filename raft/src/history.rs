@@ -46,15 +46,22 @@ impl LogTerms {
     /// Whether the log has another command than the first of `span` at the same index and in the same term. Raft would take the
     /// two for the same entry, so it doesn't matter whether they are committed.
     pub(crate) fn contradicts(&self, span: TermSpan) -> bool {
-        let is_same_entry = |it: &TermSpan| (it.term, it.first) == (span.term, span.first);
-        self.spans.iter().any(|it| is_same_entry(it) && it.checksum != span.checksum)
+        let is_same_entry =
+            |term_span: &TermSpan| (term_span.term, term_span.first) == (span.term, span.first);
+        self.spans
+            .iter()
+            .any(|term_span| is_same_entry(term_span) && term_span.checksum != span.checksum)
     }
 
     /// Whether the log has the commands of `span`. A span from before the oldest term that is kept passes.
     pub(crate) fn contains(&self, span: TermSpan) -> bool {
-        let is_same = |it: &TermSpan| (it.first, it.checksum) == (span.first, span.checksum);
-        match self.spans.iter().rfind(|it| it.term == span.term) {
-            Some(it) => it.last >= span.last && (!self.has_checksums || is_same(it)),
+        let is_same = |term_span: &TermSpan| {
+            (term_span.first, term_span.checksum) == (span.first, span.checksum)
+        };
+        match self.spans.iter().rfind(|term_span| term_span.term == span.term) {
+            Some(term_span) => {
+                term_span.last >= span.last && (!self.has_checksums || is_same(term_span))
+            }
             None => self.spans.len() >= TERMS_MAX && span.last < self.spans[0].first,
         }
     }
@@ -195,9 +202,10 @@ impl History {
     ) -> Option<bool> {
         let state = self.lock();
         let now = state.applied.back().copied().filter(|span| span.term != term);
-        let has_applied = before.into_iter().chain(now).all(|it| leader.contains(it));
+        let has_applied = before.into_iter().chain(now).all(|span| leader.contains(span));
         let mut unapplied = state.appended.iter().filter(|span| span.last > state.index());
-        (term >= state.term).then(|| has_applied && !unapplied.any(|it| leader.contradicts(*it)))
+        (term >= state.term)
+            .then(|| has_applied && !unapplied.any(|span| leader.contradicts(*span)))
     }
 
     /// Whether installing a snapshot with this last entry and these spans would keep every applied command.
@@ -343,7 +351,10 @@ pub(crate) mod tests {
         let log = vec![(1, "x"); 9_000];
         let (behind, ahead) = (history(&log, 1_000), history(&log, 9_000));
         assert_eq!(ahead.hash_up_to(1_000), behind.hash_up_to(5_000));
-        assert_eq!(ahead.hash_up_to(9_001 - HASHES_MAX).map(|it| it.0), Some(9_001 - HASHES_MAX));
+        assert_eq!(
+            ahead.hash_up_to(9_001 - HASHES_MAX).map(|entry| entry.0),
+            Some(9_001 - HASHES_MAX)
+        );
         assert_eq!(ahead.hash_up_to(9_000 - HASHES_MAX), None);
     }
 }

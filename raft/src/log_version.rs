@@ -48,7 +48,7 @@ impl LogFormatVersions {
 type SharedDirectory = Arc<Mutex<Option<DataDirectory>>>;
 
 /// Stores the version that the log has reached. The change is durable when this returns.
-pub(crate) async fn note(
+pub(crate) async fn store(
     directory: &SharedDirectory,
     version: u32,
     blocking: BlockingExecutor,
@@ -56,7 +56,7 @@ pub(crate) async fn note(
     let directory = Arc::clone(directory);
     let note = move || {
         let directory = directory.lock().expect("held for moments only");
-        Ok(directory.as_ref().map_or(Ok(()), |directory| directory.note_machine(version)))
+        Ok(directory.as_ref().map_or(Ok(()), |directory| directory.record_machine(version)))
     };
     let failed = |source| OpenError::Io { action: "write the log's version".to_owned(), source };
     blocking.run(note).await.map_err(failed)?
@@ -76,7 +76,7 @@ pub(crate) async fn follow(
         let now = *version.borrow_and_update();
         identity.log_version.learn(now);
         tracing::info!(version = now, "the log has switched to another version");
-        if let Err(error) = note(&directory, now, blocking).await {
+        if let Err(error) = store(&directory, now, blocking).await {
             failure.send_replace(Some(error.to_string()));
             return;
         }

@@ -50,7 +50,7 @@ pub trait StateMachine: Send + Sync + 'static {
 
     /// Called after the snapshot of this frozen state has become this replica's newest. The machine may now delete files that
     /// only earlier snapshots refer to.
-    fn kept(image: Self::Image) {
+    fn on_snapshot_saved(image: Self::Image) {
         drop(image);
     }
 
@@ -65,7 +65,7 @@ pub trait StateMachine: Send + Sync + 'static {
     ///
     /// # Errors
     /// The disk's own errors.
-    fn shed(&self) -> io::Result<()> {
+    fn delete_files(&self) -> io::Result<()> {
         Ok(())
     }
 
@@ -83,12 +83,12 @@ pub trait StateMachine: Send + Sync + 'static {
     /// Creates a placeholder without a state, which replaces this machine while a snapshot is read. So memory never has
     /// to hold two states. Readers must be able to tell it from a machine that is really empty.
     #[must_use]
-    fn stand_in(&self) -> Self
+    fn placeholder(&self) -> Self
     where
         Self: Sized;
 
     /// Creates a new machine from the bytes that [`StateMachine::write`] wrote. It runs on a blocking thread, and the
-    /// replica replaces the old machine when it returns. `self` is the old machine's [`StateMachine::stand_in`], and
+    /// replica replaces the old machine when it returns. `self` is the old machine's [`StateMachine::placeholder`], and
     /// provides the parts that aren't in the state (event senders, options).
     ///
     /// # Errors
@@ -151,13 +151,13 @@ pub(crate) trait AnyMachine: Send + Sync {
     /// Applies an entry that the machine's decoder returned.
     fn apply(&mut self, entry: AnyEntry) -> ApplyOutcome;
     fn freeze(&self) -> Box<dyn AnyFrozenState>;
-    fn stand_in(&self) -> Box<dyn AnyMachine>;
+    fn placeholder(&self) -> Box<dyn AnyMachine>;
     fn restore(&self, source: &mut dyn io::Read) -> Result<Box<dyn AnyMachine>, MachineError>;
     fn installed(&self);
     fn exporter(&self, head: &[u8]) -> Option<Box<dyn SnapshotExporter>>;
     fn own_files(&self) -> ExternalFileUsage;
     fn is_busy(&self) -> bool;
-    fn shed(&self) -> io::Result<()>;
+    fn delete_files(&self) -> io::Result<()>;
     fn as_any(&self) -> &dyn Any;
 }
 
@@ -170,7 +170,7 @@ pub(crate) type EntryDecoder = fn(LogIndex, &Bytes) -> Result<AnyEntry, MachineE
 /// A frozen state of any machine.
 pub(crate) trait AnyFrozenState: Send {
     fn write(&mut self, out: &mut dyn io::Write) -> io::Result<()>;
-    fn kept(self: Box<Self>);
+    fn on_snapshot_saved(self: Box<Self>);
 }
 
 /// A [`StateMachine::Image`].
@@ -181,8 +181,8 @@ impl<S: StateMachine> AnyFrozenState for FrozenState<S> {
         S::write(&mut self.0, out)
     }
 
-    fn kept(self: Box<Self>) {
-        S::kept(self.0);
+    fn on_snapshot_saved(self: Box<Self>) {
+        S::on_snapshot_saved(self.0);
     }
 }
 
@@ -216,8 +216,8 @@ impl<S: StateMachine> AnyMachine for S {
         Box::new(FrozenState::<S>(StateMachine::freeze(self)))
     }
 
-    fn stand_in(&self) -> Box<dyn AnyMachine> {
-        Box::new(StateMachine::stand_in(self))
+    fn placeholder(&self) -> Box<dyn AnyMachine> {
+        Box::new(StateMachine::placeholder(self))
     }
 
     fn restore(&self, source: &mut dyn io::Read) -> Result<Box<dyn AnyMachine>, MachineError> {
@@ -241,8 +241,8 @@ impl<S: StateMachine> AnyMachine for S {
         StateMachine::is_busy(self)
     }
 
-    fn shed(&self) -> io::Result<()> {
-        StateMachine::shed(self)
+    fn delete_files(&self) -> io::Result<()> {
+        StateMachine::delete_files(self)
     }
 
     fn as_any(&self) -> &dyn Any {

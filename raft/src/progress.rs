@@ -56,17 +56,22 @@ impl Inner {
     /// `None` unless this replica leads and hears from a quorum. Without one, the cluster has another problem: it has no leader.
     fn commit_progress(&self, committed: LogIndex) -> Option<StageProgress> {
         let quorum = observe::quorum(&self.raft.metrics().borrow_watched(), &self.me)?;
-        let silence_max = 2 * self.dialer.deadline * self.dialer.distance.stretch();
+        let silence_max = 2 * self.dialer.deadline * self.dialer.round_trips.timeout_factor();
         quorum.acknowledged_ms_ago.filter(|ms| u128::from(*ms) < silence_max.as_millis())?;
-        let voters = quorum.peers.iter().filter(|it| it.is_voter);
-        let mut matched: Vec<_> = voters.map(|it| it.match_index).collect();
+        let voters = quorum.peers.iter().filter(|peer_progress| peer_progress.is_voter);
+        let mut matched: Vec<_> = voters.map(|peer_progress| peer_progress.match_index).collect();
         matched.sort_unstable();
         // A follower that the majority needs may be catching up, from the log or a snapshot, or be receiving a large entry.
         let shared = *matched.get(matched.len().checked_sub(1)? / 2)?;
-        let received: u64 = self.taken.active().iter().map(|it| it.received_bytes).sum();
+        let received: u64 = self
+            .transfers
+            .active()
+            .iter()
+            .map(|snapshot_transfer| snapshot_transfer.received_bytes)
+            .sum();
         let done = committed + shared + received + self.dialer.slow_sends.load(Ordering::Relaxed);
         // Until an entry is on this replica's own disk, it is in the first stage.
-        let waits = self.log.synced_index() > committed && !self.taken.is_any_being_prepared();
+        let waits = self.log.synced_index() > committed && !self.transfers.is_any_being_prepared();
         let bytes = || self.log.bytes_since(committed).min(FOLLOWER_BYTES_MAX);
         Some(StageProgress { waiting_bytes: waits.then(bytes), done })
     }

@@ -87,13 +87,13 @@ pub(crate) struct Inner {
     pub(crate) machine: MachineStore,
     pub(crate) rpc_client: Arc<RpcClient>,
     pub(crate) dialer: Arc<Dialer>,
-    pub(crate) taken: Arc<Transfers>,
+    pub(crate) transfers: Arc<Transfers>,
     /// The change of the voters that is in progress on this replica.
     pub(crate) changes: ChangeTracker,
     /// The lifelines, or `None` if they are switched off.
     pub(crate) lifelines: Option<Arc<Lifelines>>,
     /// The times of the last appends and heartbeats.
-    pub(crate) heard: Arc<LeaderContacts>,
+    pub(crate) leader_contacts: Arc<LeaderContacts>,
     pub(crate) status: watch::Receiver<Status>,
     pub(crate) applied: watch::Receiver<LogIndex>,
     pub(crate) lagging: watch::Receiver<Vec<VoterLag>>,
@@ -250,19 +250,19 @@ impl<S: StateMachine> Replica<S> {
 
     /// Calls `view` with this replica's machine, between two entries. It should be quick, because no entry is
     /// applied meanwhile.
-    pub fn look<T>(&self, view: impl FnOnce(&S) -> T) -> T {
-        self.look_at_index(view).1
+    pub fn read_machine<T>(&self, view: impl FnOnce(&S) -> T) -> T {
+        self.read_machine_with_index(view).1
     }
 
-    /// Like [`Replica::look`], but returns `None` instead of waiting while an entry is applied.
-    pub fn try_look<T>(&self, view: impl FnOnce(&S) -> T) -> Option<T> {
-        self.inner.machine.try_look(view)
+    /// Like [`Replica::read_machine`], but returns `None` instead of waiting while an entry is applied.
+    pub fn try_read_machine<T>(&self, view: impl FnOnce(&S) -> T) -> Option<T> {
+        self.inner.machine.try_read_machine(view)
     }
 
-    /// Calls `view` with this replica's machine like [`Replica::look`], and also returns the index of the last
-    /// entry that the machine has applied. With a [`StateMachine::stand_in`], that is the index of the machine it stands in for.
-    pub fn look_at_index<T>(&self, view: impl FnOnce(&S) -> T) -> (LogIndex, T) {
-        self.inner.machine.look_at_index(view)
+    /// Calls `view` with this replica's machine like [`Replica::read_machine`], and also returns the index of the last
+    /// entry that the machine has applied. With a [`StateMachine::placeholder`], that is the index of the machine it stands in for.
+    pub fn read_machine_with_index<T>(&self, view: impl FnOnce(&S) -> T) -> (LogIndex, T) {
+        self.inner.machine.read_machine_with_index(view)
     }
 
     /// Sends a request to a peer, whose [`CallHandler`] must respond within `timeout`. If the peer's id is 0, it is
@@ -280,10 +280,10 @@ impl<S: StateMachine> Replica<S> {
             return Err(CallError::Unreachable);
         }
         let body = call_body(request, timeout);
-        let deadline = Instant::now() + timeout + self.inner.dialer.distance.to(peer.id) * 3 / 2;
+        let deadline = Instant::now() + timeout + self.inner.dialer.round_trips.to(peer.id) * 3 / 2;
         self.inner
             .rpc_client
-            .ask(peer, ConnectionPurpose::Calls, FrameKind::Call, body, deadline)
+            .send_request(peer, ConnectionPurpose::Calls, FrameKind::Call, body, deadline)
             .await
     }
 
@@ -304,7 +304,7 @@ impl<S: StateMachine> Replica<S> {
     /// Returns the status with the current log positions.
     pub fn status_now(&self) -> Status {
         let mut status = self.inner.status.borrow().clone();
-        observe::note_log(&mut status, &self.inner.raft.metrics().borrow_watched());
+        observe::record_log(&mut status, &self.inner.raft.metrics().borrow_watched());
         status
     }
 
@@ -335,8 +335,8 @@ impl<S: StateMachine> Replica<S> {
 
     /// Returns another node that uses this node's label and has contacted it in the last seconds. No cluster
     /// accepts both.
-    pub fn namesake(&self) -> Option<Peer> {
-        self.inner.bootstrapper.namesake()
+    pub fn peer_with_same_label(&self) -> Option<Peer> {
+        self.inner.bootstrapper.peer_with_same_label()
     }
 
     /// Whether `log-end` was missing or invalid when this replica was opened, so that a lost tail of its log went unnoticed.
@@ -392,14 +392,14 @@ impl<S: StateMachine> Replica<S> {
 
     /// Returns the followers of this leader that are catching up from a snapshot.
     pub fn transfers(&self) -> Vec<SnapshotTransfer> {
-        self.inner.taken.active()
+        self.inner.transfers.active()
     }
 
     /// Stops acting as the leader for long enough that the other voters elect another, and returns that time. If they can't, this
-    /// replica leads on afterwards. Unlike [`Replica::hand_over`], it needs nothing from openraft, the disk or the network.
+    /// replica leads on afterwards. Unlike [`Replica::transfer_leadership`], it needs nothing from openraft, the disk or the network.
     pub fn resign(&self) -> Duration {
         let dialer = &self.inner.dialer;
-        let time = 4 * dialer.deadline * dialer.distance.stretch();
+        let time = 4 * dialer.deadline * dialer.round_trips.timeout_factor();
         dialer.fence.stay_silent_for(time);
         time
     }
@@ -417,33 +417,37 @@ impl<S: StateMachine> Replica<S> {
     /// Reports that another detector of this node suspects the voter with this label. If that voter leads and also
     /// leaves this replica's pings unanswered from now on, it is suspected a little earlier than without the report. It
     /// is still given up only if a quorum of voters can't reach it. Without a lifeline, this has no effect.
-    pub fn witness(&self, label: &str) {
+    pub fn report_suspicion(&self, label: &str) {
         if let Some(lifelines) = &self.inner.lifelines {
-            lifelines.witness(label);
+            lifelines.report_suspicion(label);
         }
     }
 
     /// Returns the other voters that currently answer this replica's pings, or `None` if there is no lifeline. If
     /// a leader has never answered a ping, only the election timers can replace it.
     pub fn lifelines(&self) -> Option<BTreeSet<PeerId>> {
-        self.inner.lifelines.as_ref().map(|lifelines| lifelines.heard())
+        self.inner.lifelines.as_ref().map(|lifelines| lifelines.responsive_peers())
     }
 
     /// Hands leadership to the voter with the longest log, if that log has all committed entries, and waits up to
     /// `timeout`, and longer for far voters or slow disks, until it leads. Returns `false` if this replica doesn't lead or no other voter took over in
     /// time. In the latter case, this replica has tried to be elected again.
-    pub async fn hand_over(&self, timeout: Duration) -> bool {
-        self.inner.hand_over(None, timeout).await
+    pub async fn transfer_leadership(&self, timeout: Duration) -> bool {
+        self.inner.transfer_leadership(None, timeout).await
     }
 
     /// Hands leadership to the voter with this label once its log has all committed entries, and waits up to
-    /// `timeout` until another voter leads. Otherwise it works like [`Replica::hand_over`].
+    /// `timeout` until another voter leads. Otherwise it works like [`Replica::transfer_leadership`].
     ///
     /// # Errors
     /// [`ChangeError::NotLeader`], [`ChangeError::NoSuchVoter`] and [`ChangeError::NoSuccessor`]. If the voter
     /// can't take over, [`ChangeError::Unreachable`] or [`ChangeError::Behind`] is returned at once, without
     /// interrupting writes.
-    pub async fn hand_over_to(&self, label: &str, timeout: Duration) -> Result<(), ChangeError> {
+    pub async fn transfer_leadership_to(
+        &self,
+        label: &str,
+        timeout: Duration,
+    ) -> Result<(), ChangeError> {
         let (leads, leader, to) = {
             let status = self.inner.status.borrow();
             let to = status.voters.iter().find(|voter| voter.label == label).cloned();
@@ -456,12 +460,12 @@ impl<S: StateMachine> Replica<S> {
         if to.id == self.inner.me.id {
             return Ok(());
         }
-        let deadline = Instant::now() + timeout + self.inner.dialer.distance.to(to.id) * 3 / 2;
-        timeout_at(deadline, self.inner.must_be_fit(&to))
+        let deadline = Instant::now() + timeout + self.inner.dialer.round_trips.to(to.id) * 3 / 2;
+        timeout_at(deadline, self.inner.require_fit_voter(&to))
             .await
             .map_err(|_| ChangeError::NoSuccessor)??;
         let timeout = deadline.saturating_duration_since(Instant::now());
-        let is_over = self.inner.hand_over(Some(to.id), timeout).await;
+        let is_over = self.inner.transfer_leadership(Some(to.id), timeout).await;
         is_over.then_some(()).ok_or(ChangeError::NoSuccessor)
     }
 
@@ -483,21 +487,21 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Makes this voter start an election now. This is meant for a cluster without a leader. If there is a live leader,
-    /// its voters refuse; use [`Replica::hand_over_to`] on the leader instead.
-    pub async fn stand(&self) {
+    /// its voters refuse; use [`Replica::transfer_leadership_to`] on the leader instead.
+    pub async fn start_election(&self) {
         // An error means that openraft has stopped, which the status reports.
         drop(self.inner.in_scope(self.inner.raft.trigger().elect(true)).await);
     }
 
     /// Returns when the last append or heartbeat from this peer arrived, if it is one of the last two leaders
     /// that this replica heard from.
-    pub fn last_heard_of(&self, peer: PeerId) -> Option<Instant> {
-        self.inner.heard.last_of(peer)
+    pub fn last_contact_with(&self, peer: PeerId) -> Option<Instant> {
+        self.inner.leader_contacts.last_of(peer)
     }
 
     /// Sets whether this replica stands aside in elections. If it does, it still votes and replicates, and if it
     /// leads, it continues until it has handed over. Another leader can still hand leadership to it.
-    pub fn stand_aside(&self, is_aside: bool) {
+    pub fn pause_candidacy(&self, is_aside: bool) {
         self.inner.raft.runtime_config().elect(!is_aside);
         if let Some(lifelines) = &self.inner.lifelines {
             lifelines.set_aside(is_aside);
@@ -586,15 +590,15 @@ impl<S: StateMachine> Replica<S> {
 impl Inner {
     /// Runs in a task of its own, because a transfer that fails must be undone even if the caller is gone. Otherwise this
     /// replica would lead on and refuse writes.
-    async fn hand_over(&self, to: Option<PeerId>, timeout: Duration) -> bool {
+    async fn transfer_leadership(&self, to: Option<PeerId>, timeout: Duration) -> bool {
         let (runner, deadline) = (self.change_runner(), Instant::now() + timeout);
         let seed = self.seeds.fetch_add(1, Ordering::Relaxed);
-        let handed = async move { transfer::hand_over(&runner, to, deadline).await };
+        let handed = async move { transfer::transfer_leadership(&runner, to, deadline).await };
         tokio::spawn(seeded(seed, handed)).await.unwrap_or(false)
     }
 
     /// Checks that a voter responds and still has all entries that it acknowledged.
-    async fn must_be_fit(&self, voter: &Peer) -> Result<(), ChangeError> {
+    async fn require_fit_voter(&self, voter: &Peer) -> Result<(), ChangeError> {
         let Peer { id, label, address } = voter.clone();
         let quorum = observe::quorum(&self.raft.metrics().borrow_watched(), &self.me);
         let peers = quorum.map(|quorum| quorum.peers).unwrap_or_default();
@@ -624,7 +628,7 @@ impl Inner {
     fn change_runner(&self) -> ChangeRunner {
         let (raft, me, log) = (self.raft.clone(), self.me.clone(), self.log_store.clone());
         let (rpc_client, dialer) = (self.rpc_client.clone(), self.dialer.clone());
-        ChangeRunner { raft, me, rpc_client, dialer, taken: self.taken.clone(), log }
+        ChangeRunner { raft, me, rpc_client, dialer, transfers: self.transfers.clone(), log }
     }
 
     /// Runs a call to openraft within a caller's task.

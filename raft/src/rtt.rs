@@ -29,7 +29,7 @@ const DECAY_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) struct RoundTripTimes {
     heartbeat: Duration,
     peers: Mutex<BTreeMap<PeerId, RttWindow>>,
-    stretch: AtomicU32,
+    timeout_factor: AtomicU32,
     /// When the factor last changed.
     changed: Mutex<Instant>,
 }
@@ -54,12 +54,12 @@ impl RttWindow {
 impl RoundTripTimes {
     /// Creates the state for a replica with this time between heartbeats, which must not be zero.
     pub(crate) fn new(heartbeat: Duration) -> Self {
-        let (stretch, changed) = (AtomicU32::new(1), Mutex::new(Instant::now()));
-        Self { heartbeat, peers: Mutex::default(), stretch, changed }
+        let (timeout_factor, changed) = (AtomicU32::new(1), Mutex::new(Instant::now()));
+        Self { heartbeat, peers: Mutex::default(), timeout_factor, changed }
     }
 
     /// Records how long a response of this voter took. Returns the round-trip time to it, from its second response on.
-    pub(crate) fn note(&self, peer: PeerId, took: Duration, now: Instant) -> Option<Duration> {
+    pub(crate) fn record(&self, peer: PeerId, took: Duration, now: Instant) -> Option<Duration> {
         let mut peers = self.peers();
         let first = RttWindow { since: now, current: took, before: took, is_known: false };
         let trips = peers.entry(peer).and_modify(|trips| trips.is_known = true).or_insert(first);
@@ -73,10 +73,11 @@ impl RoundTripTimes {
         // more for jitter, and most of what it allows for a disk.
         let needed = farthest(&peers) * 5 / 4 + self.heartbeat / 2;
         let stretch = 1 + needed.as_micros() / self.heartbeat.as_micros();
-        let (wanted, known) = (u32::try_from(stretch).expect("at most 1251"), self.stretch());
+        let (needed, known) =
+            (u32::try_from(stretch).expect("at most 1251"), self.timeout_factor());
         let mut changed = self.changed.lock().expect("no holder of this lock panics");
-        if wanted > known || (wanted < known && now >= *changed + DECAY_INTERVAL) {
-            self.stretch.store(wanted.max(known - 1), Ordering::Relaxed);
+        if needed > known || (needed < known && now >= *changed + DECAY_INTERVAL) {
+            self.timeout_factor.store(needed.max(known - 1), Ordering::Relaxed);
             *changed = now;
         }
         round_trip
@@ -93,8 +94,8 @@ impl RoundTripTimes {
     }
 
     /// Returns the factor for the timers of [`crate::Timing`]. It is 1 while all voters are near.
-    pub(crate) fn stretch(&self) -> u32 {
-        self.stretch.load(Ordering::Relaxed)
+    pub(crate) fn timeout_factor(&self) -> u32 {
+        self.timeout_factor.load(Ordering::Relaxed)
     }
 
     fn peers(&self) -> MutexGuard<'_, BTreeMap<PeerId, RttWindow>> {
@@ -121,15 +122,15 @@ mod tests {
     /// Returns the state of a replica that just got two responses of voter 1, each after `took`.
     fn after(took: Duration, now: Instant) -> RoundTripTimes {
         let distance = RoundTripTimes::default();
-        assert_eq!((distance.note(1, took, now), distance.stretch()), (None, 1));
-        distance.note(1, took, now);
+        assert_eq!((distance.record(1, took, now), distance.timeout_factor()), (None, 1));
+        distance.record(1, took, now);
         distance
     }
 
     #[test]
     fn timers_stretch_with_the_round_trip() {
         for (ms, stretch) in [(0, 1), (19, 1), (30, 2), (80, 3), (160, 5), (60_000, 26)] {
-            assert_eq!(after(ms * MS, Instant::now()).stretch(), stretch, "{ms} ms");
+            assert_eq!(after(ms * MS, Instant::now()).timeout_factor(), stretch, "{ms} ms");
         }
     }
 
@@ -137,10 +138,10 @@ mod tests {
     fn a_pause_is_no_distance_but_a_lasting_delay_is() {
         let now = Instant::now();
         let distance = after(MS, now);
-        assert_eq!(distance.note(1, 900 * MS, now + 9 * PERIOD), Some(MS));
-        assert_eq!(distance.note(1, 80 * MS, now + 9 * PERIOD), Some(MS));
-        assert_eq!(distance.note(1, 90 * MS, now + 10 * PERIOD), Some(80 * MS));
-        assert_eq!(distance.note(1, MS, now + 10 * PERIOD), Some(MS));
+        assert_eq!(distance.record(1, 900 * MS, now + 9 * PERIOD), Some(MS));
+        assert_eq!(distance.record(1, 80 * MS, now + 9 * PERIOD), Some(MS));
+        assert_eq!(distance.record(1, 90 * MS, now + 10 * PERIOD), Some(80 * MS));
+        assert_eq!(distance.record(1, MS, now + 10 * PERIOD), Some(MS));
     }
 
     #[test]
@@ -148,8 +149,8 @@ mod tests {
         let now = Instant::now();
         let distance = after(160 * MS, now);
         let stretch_at = |later: Duration| {
-            distance.note(2, MS, now + later);
-            distance.stretch()
+            distance.record(2, MS, now + later);
+            distance.timeout_factor()
         };
         assert_eq!([KNOWN_FOR / 3, KNOWN_FOR / 2].map(stretch_at), [5, 5]);
         let steps = [0, 0, 1, 2, 3, 4].map(|falls| stretch_at(KNOWN_FOR + falls * DECAY_INTERVAL));

@@ -163,7 +163,7 @@ pub(crate) fn files_in<N: FromStr + Ord>(
     for entry in unless_missing(fs::read_dir(dir))?.into_iter().flatten() {
         let path = entry?.path();
         let number =
-            path.file_name().and_then(|it| it.to_str()?.strip_suffix(suffix)?.parse().ok());
+            path.file_name().and_then(|name| name.to_str()?.strip_suffix(suffix)?.parse().ok());
         files.extend(number.map(|number| (number, path)));
     }
     files.sort();

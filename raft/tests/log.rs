@@ -84,7 +84,7 @@ struct LogContents {
 }
 
 impl LogContents {
-    fn of(log: &Log, recovered: &RecoveredState) -> Self {
+    fn new(log: &Log, recovered: &RecoveredState) -> Self {
         let entries = log.read(0..u64::MAX, u64::MAX).unwrap();
         assert_eq!(entries.last(), recovered.last.as_ref());
         assert_eq!(entries.last().map(|entry| entry.index), log.last_index());
@@ -100,9 +100,9 @@ impl LogContents {
     }
 
     fn after(records: &[Record]) -> Self {
-        let mut shown = Self::default();
-        shown.apply_all(records);
-        shown
+        let mut contents = Self::default();
+        contents.apply_all(records);
+        contents
     }
 
     fn apply_all(&mut self, records: &[Record]) {
@@ -137,22 +137,22 @@ impl LogContents {
 }
 
 /// Returns random records that can follow `shown`.
-fn random_records(rng: &mut StdRng, shown: &LogContents, options: LogOptions) -> Vec<Record> {
+fn random_records(rng: &mut StdRng, contents: &LogContents, options: LogOptions) -> Vec<Record> {
     let bytes_max = usize::try_from(options.segment_bytes / 6).unwrap();
-    let mut shown = shown.clone();
+    let mut contents = contents.clone();
     let mut records = Vec::new();
     for _ in 0..rng.random_range(1..6) {
         let record = match rng.random_range(0..20) {
             0..12 => {
                 let bytes = vec![rng.random(); rng.random_range(0..bytes_max)];
-                Record::Append(StoredEntry { index: shown.next(), bytes: bytes.into() })
+                Record::Append(StoredEntry { index: contents.next(), bytes: bytes.into() })
             }
             12..14 => Record::Vote(Bytes::from(vec![rng.random(); rng.random_range(1..20)])),
             14..17 => Record::Committed(Bytes::from(vec![rng.random(); 16])),
-            17 => Record::TruncateFrom(rng.random_range(shown.first()..=shown.next())),
-            _ => purge(rng.random_range(shown.first()..=shown.next() + 1).saturating_sub(1)),
+            17 => Record::TruncateFrom(rng.random_range(contents.first()..=contents.next())),
+            _ => purge(rng.random_range(contents.first()..=contents.next() + 1).saturating_sub(1)),
         };
-        shown.apply(record.clone());
+        contents.apply(record.clone());
         records.push(record);
     }
     records
@@ -166,7 +166,7 @@ struct WriteHistory {
 }
 
 impl WriteHistory {
-    fn note(&mut self, records: Vec<Record>, result: &io::Result<()>) {
+    fn record(&mut self, records: Vec<Record>, result: &io::Result<()>) {
         let is_promise = records.iter().any(|record| !matches!(record, Record::Committed(_)));
         self.records.extend(records);
         if result.is_ok() && is_promise {
@@ -176,12 +176,12 @@ impl WriteHistory {
 
     /// Checks that the log shows a valid prefix of the written records, and continues from that
     /// prefix.
-    fn check(&mut self, shown: &LogContents, context: &str) {
+    fn check(&mut self, contents: &LogContents, context: &str) {
         let prefix = (self.promised..=self.records.len())
-            .find(|count| LogContents::after(&self.records[..*count]) == *shown);
+            .find(|count| LogContents::after(&self.records[..*count]) == *contents);
         let Some(prefix) = prefix else {
             panic!(
-                "{context}: the log shows {shown:#?}, no prefix that holds the promised {:#?}",
+                "{context}: the log shows {contents:#?}, no prefix that holds the promised {:#?}",
                 LogContents::after(&self.records[..self.promised])
             );
         };
@@ -218,21 +218,21 @@ fn survive_crashes(loss: PowerLossMode, seed: u64) {
     let mut issued = WriteHistory::default();
     for _ in 0..6 {
         let (log, recovered) = open_after_crashes(&disk, options, &mut rng, &context);
-        let mut shown = LogContents::of(&log, &recovered);
-        issued.check(&shown, &context);
+        let mut contents = LogContents::new(&log, &recovered);
+        issued.check(&contents, &context);
         disk.cut_power_after(rng.random_range(1..80));
         loop {
-            let records = random_records(&mut rng, &shown, options);
+            let records = random_records(&mut rng, &contents, options);
             let result = write_now(&log, records.clone());
             let failed = result.is_err();
-            issued.note(records.clone(), &result);
+            issued.record(records.clone(), &result);
             if failed {
                 assert!(log.is_poisoned(), "{context}");
                 break;
             }
-            shown.apply_all(&records);
+            contents.apply_all(&records);
             if let Ok(entries) = log.read(0..u64::MAX, u64::MAX) {
-                assert_eq!(entries, shown.entries, "{context}");
+                assert_eq!(entries, contents.entries, "{context}");
             }
         }
         if rng.random_bool(0.3) {
@@ -266,14 +266,14 @@ fn group_commits_on_a_thread_survive_power_cuts() {
             let staged = Arc::new(PowerLossDisk::new(Arc::new(OsDisk), loss, rng.random()));
             let disk = Arc::clone(&staged) as Arc<dyn Disk>;
             let (log, recovered) = Log::open(disk, &temp.path().join("log"), options).unwrap();
-            let mut shown = LogContents::of(&log, &recovered);
-            issued.check(&shown, &context);
+            let mut contents = LogContents::new(&log, &recovered);
+            issued.check(&contents, &context);
             staged.cut_power_after(rng.random_range(5..60));
             let (results, responses) = mpsc::channel();
             let mut writes = Vec::new();
             for number in 0..60_usize {
-                let records = random_records(&mut rng, &shown, options);
-                shown.apply_all(&records);
+                let records = random_records(&mut rng, &contents, options);
+                contents.apply_all(&records);
                 let results = results.clone();
                 log.write(records.clone(), move |result| results.send((number, result)).unwrap());
                 writes.push(records);
@@ -286,7 +286,7 @@ fn group_commits_on_a_thread_survive_power_cuts() {
                 outcomes[number] = Some(result);
             }
             for (records, result) in writes.into_iter().zip(outcomes) {
-                issued.note(records, &result.unwrap());
+                issued.record(records, &result.unwrap());
             }
             staged.cut_power_after(0);
             assert!(log.close().is_err(), "{context}: the log failed and says so");
@@ -310,13 +310,13 @@ fn acknowledged_log(entries: u64) -> (Arc<MemoryDisk>, LogContents) {
         vec![Record::Committed(Bytes::from_static(b"committed 9"))],
         vec![purge(3), append(entries - 2, "the last entry")],
     ];
-    let mut shown = LogContents::default();
+    let mut contents = LogContents::default();
     for records in writes {
         write_now(&log, records.clone()).unwrap();
-        shown.apply_all(&records);
+        contents.apply_all(&records);
     }
     log.close().unwrap();
-    (disk, shown)
+    (disk, contents)
 }
 
 fn files(disk: &MemoryDisk) -> Vec<(PathBuf, Vec<u8>)> {
@@ -348,8 +348,8 @@ fn flip_every_byte(entries: u64) {
                 Err(OpenError::Corrupt { .. }) => refused += 1,
                 Err(error) => panic!("byte {offset} of {}: {error}", path.display()),
                 Ok((log, recovered)) => {
-                    let shown = LogContents::of(&log, &recovered);
-                    assert_eq!(shown, expected, "byte {offset} of {}", path.display());
+                    let contents = LogContents::new(&log, &recovered);
+                    assert_eq!(contents, expected, "byte {offset} of {}", path.display());
                     harmless += 1;
                 }
             }
@@ -460,10 +460,10 @@ fn entries_are_readable_before_they_are_written() {
         let entries = log.read(0..u64::MAX, u64::MAX).unwrap();
         assert!(entries.iter().map(|entry| entry.index).eq(0..=index));
     }
-    let shown = log.read(0..400, u64::MAX).unwrap();
+    let stored_entries = log.read(0..400, u64::MAX).unwrap();
     log.close().unwrap();
     let (log, _) = Log::open(Arc::new(OsDisk), &temp.path().join("log"), options).unwrap();
-    assert_eq!(log.read(0..400, u64::MAX).unwrap(), shown);
+    assert_eq!(log.read(0..400, u64::MAX).unwrap(), stored_entries);
 }
 
 #[test]
@@ -485,24 +485,24 @@ fn a_missing_or_shortened_segment_is_refused() {
 fn copied_twice(copied_after: u64, purged: u64) -> (Arc<MemoryDisk>, LogContents) {
     let disk = Arc::new(MemoryDisk::new(PowerLossMode::Lose, 1));
     let (log, _) = open(&disk).unwrap();
-    let (mut shown, mut first_copy) = (LogContents::default(), Vec::new());
+    let (mut contents, mut first_copy) = (LogContents::default(), Vec::new());
     for index in 0..30 {
         let records = vec![append(index, &"x".repeat(100)), vote(&format!("vote {index}"))];
         write_now(&log, records.clone()).unwrap();
-        shown.apply_all(&records);
+        contents.apply_all(&records);
         if index == copied_after {
             first_copy = files(&disk);
         }
     }
     write_now(&log, vec![purge(purged)]).unwrap();
-    shown.apply(purge(purged));
+    contents.apply(purge(purged));
     log.close().unwrap();
     let second_copy = disk.list(dir()).unwrap();
     for (path, bytes) in first_copy.into_iter().filter(|(path, _)| !second_copy.contains(path)) {
         disk.put(&path, bytes);
     }
     disk.crash(0);
-    (disk, shown)
+    (disk, contents)
 }
 
 // The old segments end before a gap, or directly before the others in a segment that wasn't complete yet.
@@ -513,7 +513,11 @@ fn freed_segments_of_an_earlier_copy_are_ignored_and_removed() {
             let (disk, expected) = copied_twice(copied_after, purged);
             for _ in 0..2 {
                 let (log, recovered) = open(&disk).unwrap();
-                assert_eq!(LogContents::of(&log, &recovered), expected, "{copied_after}, {purged}");
+                assert_eq!(
+                    LogContents::new(&log, &recovered),
+                    expected,
+                    "{copied_after}, {purged}"
+                );
                 log.close().unwrap();
             }
         }
@@ -522,7 +526,7 @@ fn freed_segments_of_an_earlier_copy_are_ignored_and_removed() {
     disk.put(&segment(2), Vec::new());
     disk.crash(0);
     let (log, recovered) = open(&disk).unwrap();
-    assert_eq!(LogContents::of(&log, &recovered), expected, "an old segment has no header");
+    assert_eq!(LogContents::new(&log, &recovered), expected, "an old segment has no header");
     assert!(files(&disk).iter().all(|(path, _)| *path > segment(2)));
 }
 
@@ -672,11 +676,11 @@ fn reads_stop_before_the_limit_but_give_at_least_one_entry() {
 
 #[test]
 fn opening_again_and_again_does_not_grow_the_log() {
-    let (disk, shown) = acknowledged_log(12);
+    let (disk, contents) = acknowledged_log(12);
     let before = files(&disk);
     for _ in 0..3 {
         let (log, recovered) = open(&disk).unwrap();
-        assert_eq!(LogContents::of(&log, &recovered), shown);
+        assert_eq!(LogContents::new(&log, &recovered), contents);
         log.close().unwrap();
     }
     assert_eq!(files(&disk).len(), before.len());
@@ -729,21 +733,21 @@ fn batches_a_second() {
         let temp = tempfile::tempdir().unwrap();
         let (log, _) = Log::open(Arc::new(OsDisk), &temp.path().join("log"), options).unwrap();
         let (done, waiting) = mpsc::channel();
-        let mut asked = VecDeque::new();
+        let mut requested = VecDeque::new();
         let mut waits = Vec::new();
         let start = Instant::now();
         while start.elapsed() < Duration::from_secs(3) {
-            while asked.len() < in_flight {
+            while requested.len() < in_flight {
                 let next = log.last_index().map_or(0, |last| last + 1);
                 let bytes = Bytes::from(vec![7; 200]);
                 let entry = |index| Record::Append(StoredEntry { index, bytes: bytes.clone() });
                 let records = (next..next + entries).map(entry).collect();
                 let done = done.clone();
-                asked.push_back(Instant::now());
+                requested.push_back(Instant::now());
                 log.write(records, move |result| done.send(result).unwrap());
             }
             waiting.recv().unwrap().unwrap();
-            waits.push(asked.pop_front().unwrap().elapsed());
+            waits.push(requested.pop_front().unwrap().elapsed());
         }
         waits.sort_unstable();
         let rate = waits.len() as u128 * 1000 / start.elapsed().as_millis();
@@ -815,7 +819,7 @@ async fn an_ended_segment_has_all_queued_entries_and_is_deleted_with_them() {
     assert_eq!(disk.list(dir()).unwrap(), [segment(old + 1)]);
     let (log, recovered) = open_as(&disk, LARGE).unwrap();
     let expected = LogContents::after(&[vote("v"), purge(1), append(2, "later")]);
-    assert_eq!(LogContents::of(&log, &recovered), expected);
+    assert_eq!(LogContents::new(&log, &recovered), expected);
 }
 
 #[test]
@@ -832,6 +836,6 @@ fn ending_a_segment_deletes_those_whose_entries_were_purged_or_replaced() {
         disk.crash(1);
         assert_eq!(disk.list(dir()).unwrap(), [segment(old + 1)]);
         let (log, recovered) = open_as(&disk, LARGE).unwrap();
-        assert_eq!(LogContents::of(&log, &recovered), LogContents::after(&records));
+        assert_eq!(LogContents::new(&log, &recovered), LogContents::after(&records));
     }
 }

@@ -278,7 +278,7 @@ impl Client {
         last
     }
 
-    /// Like [`Client::ask`], for a command that isn't in the history.
+    /// Like [`Client::send_request`], for a command that isn't in the history.
     async fn answer(&self, command: Command) -> Result<CommandReply, CommandError> {
         for _ in 0..=REPEATS {
             match self.submit(command.clone()).await {

@@ -111,7 +111,7 @@ impl RunState {
 
     /// Sends a request and returns the body of a successful response. After a failure, counts it and lets the caller
     /// pause.
-    async fn ask(
+    async fn request(
         &self,
         connection: &mut Connection,
         path: &'static str,
@@ -127,7 +127,7 @@ impl RunState {
             }
             Err(why) => (why, RETRY_PAUSE),
         };
-        self.note_failure(why, rest).await;
+        self.record_failure(why, rest).await;
         None
     }
 
@@ -173,7 +173,7 @@ impl RunState {
     }
 
     /// Notes that a request that was due at `due` has added jobs.
-    pub(super) fn note_added(&self, due: Instant, count: u64) {
+    pub(super) fn record_added(&self, due: Instant, count: u64) {
         note(&mut self.measurements.borrow_mut().adds, due.elapsed());
         self.added.set(self.added.get() + count);
         self.last.set(Instant::now());
@@ -187,7 +187,7 @@ impl RunState {
     }
 
     /// Notes that a consumer got jobs with these payloads.
-    pub(super) fn note_claimed<'a>(&self, payloads: impl Iterator<Item = &'a RawValue>) {
+    pub(super) fn record_claimed<'a>(&self, payloads: impl Iterator<Item = &'a RawValue>) {
         let now = self.wall_us(Instant::now());
         for late in payloads.filter_map(|payload| now.checked_sub(due(payload)?)) {
             let late = Duration::from_micros(u64::try_from(late).unwrap_or(u64::MAX));
@@ -196,7 +196,7 @@ impl RunState {
     }
 
     /// Notes that a request sent at `begun` has completed this many jobs.
-    pub(super) fn note_completed(&self, begun: Instant, count: u64) {
+    pub(super) fn record_completed(&self, begun: Instant, count: u64) {
         note(&mut self.measurements.borrow_mut().completes, begun.elapsed());
         self.completed.set(self.completed.get() + count);
         self.last.set(Instant::now());
@@ -204,7 +204,7 @@ impl RunState {
     }
 
     /// Counts a failed request, and lets its caller pause.
-    pub(super) async fn note_failure(&self, why: String, rest: Duration) {
+    pub(super) async fn record_failure(&self, why: String, rest: Duration) {
         self.measurements.borrow_mut().fail(why);
         sleep(rest).await;
     }
@@ -226,13 +226,13 @@ pub(super) async fn produce(run_state: Rc<RunState>, number: usize) {
             ("/work/add_batch", format!(r#"{{"items":[{}]}}"#, jobs.join(",")))
         };
         let begun = Instant::now();
-        while run_state.ask(&mut connection, path, body.clone()).await.is_none() {
+        while run_state.request(&mut connection, path, body.clone()).await.is_none() {
             if plan.jobs.is_none() || run_state.has_stalled(begun) || run_state.stop.is_cancelled()
             {
                 continue 'requests;
             }
         }
-        run_state.note_added(due, count);
+        run_state.record_added(due, count);
     }
 }
 
@@ -246,7 +246,7 @@ pub(super) async fn consume(run_state: Rc<RunState>, number: usize) {
         plan.queue,
         if is_one { String::new() } else { format!(r#","max":{}"#, plan.batch) }
     );
-    let asked = format!(r#"{{"wait_ms":{WAIT_MS},{}"#, &next[1..]);
+    let request_body = format!(r#"{{"wait_ms":{WAIT_MS},{}"#, &next[1..]);
     let (path, jobs) =
         if is_one { ("/work/claim", "work") } else { ("/work/claim_batch", "items") };
     let mut ended = None;
@@ -254,7 +254,7 @@ pub(super) async fn consume(run_state: Rc<RunState>, number: usize) {
         let (response, jobs) = if let Some(response) = ended.take() {
             (response, "next")
         } else {
-            let claim = run_state.ask(&mut connection, path, asked.clone());
+            let claim = run_state.request(&mut connection, path, request_body.clone());
             let Some(response) = run_state.counted(claim).await else { continue };
             (response, jobs)
         };
@@ -265,12 +265,12 @@ pub(super) async fn consume(run_state: Rc<RunState>, number: usize) {
         if held.is_empty() {
             continue;
         }
-        run_state.note_claimed(held.iter().map(|job| job.payload));
+        run_state.record_claimed(held.iter().map(|job| job.payload));
         let begun = Instant::now();
         let next = (!plan.claims_apart).then_some(&*next);
         let (path, body) = completion(&held, is_one, next);
-        if let Some(response) = run_state.ask(&mut connection, path, body).await {
-            run_state.note_completed(begun, if is_one { 1 } else { completed(&response) });
+        if let Some(response) = run_state.request(&mut connection, path, body).await {
+            run_state.record_completed(begun, if is_one { 1 } else { completed(&response) });
             ended = next.map(|_| response);
         }
     }
@@ -302,7 +302,7 @@ fn completion(held: &[ClaimedJob<'_>], is_one: bool, next: Option<&str>) -> (&'s
 }
 
 /// The number of completed jobs, according to the response to a completion.
-fn completed(answer: &[u8]) -> u64 {
+fn completed(body: &[u8]) -> u64 {
     #[derive(Deserialize)]
     struct BatchResponse {
         items: Option<Vec<BatchItem>>,
@@ -311,9 +311,9 @@ fn completed(answer: &[u8]) -> u64 {
     struct BatchItem {
         error: Option<IgnoredAny>,
     }
-    let answer: BatchResponse =
-        serde_json::from_slice(answer).unwrap_or(BatchResponse { items: Some(vec![]) });
-    answer.items.map_or(1, |items| items.iter().filter(|item| item.error.is_none()).count() as u64)
+    let body: BatchResponse =
+        serde_json::from_slice(body).unwrap_or(BatchResponse { items: Some(vec![]) });
+    body.items.map_or(1, |items| items.iter().filter(|item| item.error.is_none()).count() as u64)
 }
 
 /// A payload of this length, as JSON, that begins with a time.
@@ -369,7 +369,7 @@ mod tests {
         let (run_state, refused_since) =
             (RunState::new(plan, CancellationToken::new()), Instant::now());
         sleep(STALL_TIMEOUT).await;
-        run_state.note_added(Instant::now(), 1);
+        run_state.record_added(Instant::now(), 1);
         sleep(STALL_TIMEOUT).await;
         assert!(!run_state.has_stalled(refused_since));
         sleep(RETRY_PAUSE).await;
@@ -419,8 +419,8 @@ mod tests {
     fn a_refused_caller_pauses_as_long_as_the_response_says() {
         let refused = ApiError::new(Code::RateLimited, "No.").with("retry_after_ms", 70);
         let body = serde_json::to_vec(&refused).unwrap();
-        let told = ("rate_limited".to_owned(), Duration::from_millis(70));
-        assert_eq!(refusal(StatusCode::TOO_MANY_REQUESTS, &body), told);
+        let reported = ("rate_limited".to_owned(), Duration::from_millis(70));
+        assert_eq!(refusal(StatusCode::TOO_MANY_REQUESTS, &body), reported);
         let untold = ("502 Bad Gateway".to_owned(), RETRY_PAUSE);
         assert_eq!(refusal(StatusCode::BAD_GATEWAY, b"<html>"), untold);
     }

@@ -47,7 +47,7 @@ impl Connection {
         path: &str,
         body: String,
     ) -> Result<(StatusCode, Bytes), String> {
-        let answered = timeout(LIMIT, self.answer(method, path, body)).await;
+        let answered = timeout(LIMIT, self.request(method, path, body)).await;
         let answered =
             answered.unwrap_or_else(|_| Err(format!("no answer in {} s", LIMIT.as_secs())));
         if answered.is_err() {
@@ -56,7 +56,7 @@ impl Connection {
         answered
     }
 
-    async fn answer(
+    async fn request(
         &mut self,
         method: Method,
         path: &str,
@@ -76,11 +76,11 @@ impl Connection {
         }
         let request = request.body(Full::new(Bytes::from(body)));
         let request = request.expect("its parts are constants, or were checked");
-        let said = |error: hyper::Error| error.to_string();
-        sender.ready().await.map_err(said)?;
-        let response = sender.send_request(request).await.map_err(said)?;
+        let describe = |error: hyper::Error| error.to_string();
+        sender.ready().await.map_err(describe)?;
+        let response = sender.send_request(request).await.map_err(describe)?;
         let status = response.status();
-        let body = response.into_body().collect().await.map_err(said)?.to_bytes();
+        let body = response.into_body().collect().await.map_err(describe)?.to_bytes();
         self.sender = Some(sender);
         Ok((status, body))
     }

@@ -60,7 +60,7 @@ fn micros(time: Duration) -> u64 {
 
 impl Latencies {
     /// `None` if no latency was recorded.
-    pub(super) fn of(histogram: &Histogram<u64>) -> Option<Self> {
+    pub(super) fn from_histogram(histogram: &Histogram<u64>) -> Option<Self> {
         let at = |quantile| histogram.value_at_quantile(quantile);
         (!histogram.is_empty()).then(|| Self {
             count: histogram.len(),
@@ -79,15 +79,15 @@ mod tests {
     #[test]
     fn percentiles_are_of_all_that_was_noted() {
         let mut measurements = Measurements::new();
-        assert_eq!(Latencies::of(&measurements.adds), None);
+        assert_eq!(Latencies::from_histogram(&measurements.adds), None);
         for ms in 1..=1000 {
             note(&mut measurements.adds, Duration::from_millis(ms));
         }
-        let found = Latencies::of(&measurements.adds).unwrap();
+        let found = Latencies::from_histogram(&measurements.adds).unwrap();
         let near = |value: u64, ms: u64| value.abs_diff(ms * 1000) <= ms;
         assert!(near(found.p50, 500) && near(found.p99, 990) && near(found.p999, 999), "{found:?}");
         assert!(found.count == 1000 && near(found.max, 1000), "{found:?}");
         note(&mut measurements.adds, Duration::from_secs(10_000));
-        assert!(Latencies::of(&measurements.adds).unwrap().max >= 599_000_000);
+        assert!(Latencies::from_histogram(&measurements.adds).unwrap().max >= 599_000_000);
     }
 }

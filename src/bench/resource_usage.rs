@@ -22,7 +22,7 @@ pub struct ClusterResourceUsage {
 
 impl ClusterResourceUsage {
     /// Reads the metrics of every server.
-    pub(super) async fn by(plan: &Plan) -> Result<Self, BenchError> {
+    pub(super) async fn read(plan: &Plan) -> Result<Self, BenchError> {
         let mut sum = Self::default();
         let dialer = plan.dialer();
         for server in &plan.servers {

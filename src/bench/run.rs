@@ -132,14 +132,14 @@ pub async fn run(
             .then(|| Coalescing::new(Client::trusting(plan.options(), plan.trust.clone())));
         let other_claims =
             if plan.work == WorkloadKind::Cycle { open_claims(&plan).await } else { None };
-        let mut before = ClusterResourceUsage::by(&plan).await?;
+        let mut before = ClusterResourceUsage::read(&plan).await?;
         let run_state = Rc::new(RunState::new(plan, stop));
         let consumers = spawn_consumers(&run_state, client.as_ref());
         if let Some(other_claims) = other_claims {
             wait_for_consumers(&run_state, other_claims).await;
             // Jobs that were already in the queue count, and so does their time.
             if run_state.claims.get() == 0 {
-                before = ClusterResourceUsage::by(&run_state.plan).await?;
+                before = ClusterResourceUsage::read(&run_state.plan).await?;
                 run_state.begun.set(Instant::now());
                 run_state.last.set(run_state.begun.get());
             }
@@ -147,7 +147,7 @@ pub async fn run(
         run_producers(&run_state, client.as_ref(), &mut on_progress).await;
         drop(consumers);
         run_state.check_allowed()?;
-        let spent = ClusterResourceUsage::by(&run_state.plan).await?.since(before);
+        let spent = ClusterResourceUsage::read(&run_state.plan).await?.since(before);
         Ok(run_state.outcome(spent))
     };
     LocalSet::new().run_until(Box::pin(all)).await
@@ -177,9 +177,9 @@ pub async fn clean_up(plan: &Plan) -> Result<(), BenchError> {
         let mut connection = Connection::to(&plan.servers[0], plan.dialer(), token);
         loop {
             let purge = format!("{queue}/purge");
-            let (status, said) = connection.call(Method::POST, &purge, String::new()).await?;
+            let (status, body) = connection.call(Method::POST, &purge, String::new()).await?;
             if matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
-                return Err(refusal(status, &said).0);
+                return Err(refusal(status, &body).0);
             }
             let (status, _) = connection.call(Method::DELETE, &queue, String::new()).await?;
             if status.is_success() || status == StatusCode::NOT_FOUND {
@@ -285,9 +285,9 @@ impl RunState {
             Some(&measurements.deliveries).filter(|_| self.plan.work == WorkloadKind::Cycle);
         RunResults {
             total: self.moment(self.last.get()),
-            adds: Latencies::of(&measurements.adds),
-            deliveries: deliveries.and_then(Latencies::of),
-            completes: Latencies::of(&measurements.completes),
+            adds: Latencies::from_histogram(&measurements.adds),
+            deliveries: deliveries.and_then(Latencies::from_histogram),
+            completes: Latencies::from_histogram(&measurements.completes),
             claims: self.claims.get(),
             failures: measurements.failures.clone(),
             spent,

@@ -19,8 +19,8 @@ pub(super) async fn produce(run_state: Rc<RunState>, client: Coalescing, number:
         let queue = Some(run_state.plan.queue.clone());
         let job = AddRequest { queue, payload: Some(payload), ..AddRequest::default() };
         match client.add(job).await {
-            Ok(_) => run_state.note_added(due, count),
-            Err(error) => note_error(&run_state, error).await,
+            Ok(_) => run_state.record_added(due, count),
+            Err(error) => record_error(&run_state, error).await,
         }
     }
 }
@@ -42,11 +42,11 @@ pub(super) async fn consume(run_state: Rc<RunState>, client: Coalescing) {
             Ok(Some(Work::Granted(work))) => work,
             Ok(_) => continue,
             Err(error) => {
-                note_error(&run_state, error).await;
+                record_error(&run_state, error).await;
                 continue;
             }
         };
-        run_state.note_claimed(std::iter::once(&*work.payload));
+        run_state.record_claimed(std::iter::once(&*work.payload));
         let begun = Instant::now();
         let (work_id, token) = (work.work_id, work.token);
         let completion = CompleteRequest::new(work_id, token);
@@ -58,15 +58,15 @@ pub(super) async fn consume(run_state: Rc<RunState>, client: Coalescing) {
         match ended {
             Ok(work) => {
                 next = work;
-                run_state.note_completed(begun, 1);
+                run_state.record_completed(begun, 1);
             }
-            Err(error) => note_error(&run_state, error).await,
+            Err(error) => record_error(&run_state, error).await,
         }
     }
 }
 
 /// Counts a failed call, and lets its task pause.
-async fn note_error(run_state: &RunState, error: ClientError) {
+async fn record_error(run_state: &RunState, error: ClientError) {
     let why = match error {
         ClientError::Api(refusal) => {
             let code = refusal.code.to_string();
@@ -75,5 +75,5 @@ async fn note_error(run_state: &RunState, error: ClientError) {
         }
         error => error.to_string(),
     };
-    run_state.note_failure(why, RETRY_PAUSE).await;
+    run_state.record_failure(why, RETRY_PAUSE).await;
 }

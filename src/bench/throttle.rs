@@ -21,8 +21,8 @@ impl Throttle {
     ) -> Self {
         let schedule = per_second.map(|per_second| {
             let between = Duration::from_secs_f64(1.0 / per_second);
-            let place = |number: usize| between * u32::try_from(number).unwrap_or(u32::MAX);
-            (begun + place(number), place(callers))
+            let offset_of = |number: usize| between * u32::try_from(number).unwrap_or(u32::MAX);
+            (begun + offset_of(number), offset_of(callers))
         });
         Self { schedule }
     }

@@ -33,7 +33,7 @@ use crate::{
 
 /// Runs the process: reads its arguments and environment once, runs the command and returns the exit code.
 pub fn main() -> ExitCode {
-    main_over(SystemInterfaces::of_machine())
+    main_over(SystemInterfaces::system())
 }
 
 /// Does the same with another disk and other clocks beneath `serve`, for fault injection.
@@ -43,11 +43,11 @@ pub fn main_over(platform: SystemInterfaces) -> ExitCode {
         // Parsing the arguments would touch 4 MiB of huge pages, and an import 10 MiB more than it uses.
         allocator::stop_huge_pages();
     }
-    let environment = ProcessEnvironment::of_this_process();
-    let mut is_json = asks_for_json(&arguments);
+    let environment = ProcessEnvironment::current();
+    let mut is_json = requests_json(&arguments);
     let is_workflow_call = || is_in_workflow(&environment) && may_be_script_command(&arguments);
     let ended = match Cli::try_parse_from(&arguments)
-        .map_err(|it| with_tip(without_password(it), &arguments))
+        .map_err(|error| with_tip(without_password(error), &arguments))
     {
         Ok(cli) => run(cli, &environment, platform, &mut is_json),
         Err(error) if error.use_stderr() && is_workflow_call() => {
@@ -160,7 +160,7 @@ fn run(
             }
             Command::ContinueAsNew(args) => args.run(&session, environment).await,
             Command::Changed(args) => args.run(&session, environment).await,
-            Command::Send(args) => interruptible(args.run(&session)).await,
+            Command::SendMessage(args) => interruptible(args.run(&session)).await,
             Command::Wake(args) => interruptible(args.run(&session)).await,
             Command::Signal(args) => Err(args.failure()),
             Command::Cancel(args) => interruptible(args.run(&session)).await,
@@ -252,12 +252,12 @@ fn may_be_script_command(arguments: &[OsString]) -> bool {
     let matches = Cli::command().ignore_errors(true).try_get_matches_from(arguments).ok();
     matches
         .as_ref()
-        .and_then(|it| it.subcommand_name())
+        .and_then(|arg_matches| arg_matches.subcommand_name())
         .is_none_or(|name| SCRIPT_COMMANDS.contains(&name) || name == "wait-for")
 }
 
 /// Whether the arguments seem to ask for JSON. Needed before they are parsed.
-fn asks_for_json(arguments: &[OsString]) -> bool {
+fn requests_json(arguments: &[OsString]) -> bool {
     let words: Vec<&str> = arguments.iter().filter_map(|word| word.to_str()).collect();
     let is_json = |word: &str| matches!(word, "json" | "jsonl");
     let pairs =
@@ -292,7 +292,7 @@ mod tests {
     #[test]
     fn json_is_recognized_before_the_arguments_are_parsed() {
         let asks =
-            |text: &str| asks_for_json(&text.split(' ').map(OsString::from).collect::<Vec<_>>());
+            |text: &str| requests_json(&text.split(' ').map(OsString::from).collect::<Vec<_>>());
         for yes in
             ["queue x -o json", "queue -ojsonl x", "queue --output=json", "queue --output jsonl"]
         {

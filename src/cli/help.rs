@@ -106,8 +106,8 @@ mod tests {
     #[test]
     fn every_verb_is_in_one_group() {
         let verbs = Command::augment_subcommands(clap::Command::new("queue"));
-        let shown = verbs.get_subcommands().filter(|verb| !verb.is_hide_set());
-        for verb in shown.map(clap::Command::get_name) {
+        let displayed = verbs.get_subcommands().filter(|verb| !verb.is_hide_set());
+        for verb in displayed.map(clap::Command::get_name) {
             let groups = GROUPS.iter().filter(|(_, names)| names.contains(&verb)).count();
             assert_eq!(groups, 1, "src/cli/help.rs has a place for `{verb}`");
         }

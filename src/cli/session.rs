@@ -55,7 +55,7 @@ impl Session {
         environment: &ProcessEnvironment,
         style: OutputStyle,
     ) -> Result<Self, Failure> {
-        let access = Credentials::of(config)?;
+        let access = Credentials::from_config(config)?;
         let of = |addresses| client(addresses, config.timeout, Options::DEFAULT_PATIENCE, &access);
         let each = match config.addresses.len() {
             0 | 1 => vec![],
@@ -87,7 +87,7 @@ impl Session {
 
     /// Returns the first response of a server that knows the leader; if none does, the first response. A node
     /// outside the cluster responds too, but knows nothing about the others.
-    pub(super) async fn ask_server_with_leader<T>(
+    pub(super) async fn query_server_with_leader<T>(
         &self,
         ask: impl AsyncFn(&Client) -> Result<Answer<T>, ClientError>,
         knows: impl Fn(&T) -> bool,
@@ -137,7 +137,7 @@ impl Credentials {
 
     /// Reads the files that the configuration names. Without a token, the cluster key gives the operator's token to whoever can
     /// read it.
-    pub(super) fn of(config: &ClientConfig) -> Result<Self, Failure> {
+    pub(super) fn from_config(config: &ClientConfig) -> Result<Self, Failure> {
         let trust = config.ca_file.as_deref().map_or(Ok(Trust::default()), Trust::read);
         let trust = trust.map_err(|reason| Failure::usage(format!("ca_file: {reason}")))?;
         let (token, key_file) = match config {
@@ -146,14 +146,14 @@ impl Credentials {
             ClientConfig { cluster_key_file: Some(file), .. } => {
                 (operator_token_for(file, &config.addresses, config.timeout)?, Some(file.clone()))
             }
-            _ => return Ok(Self::of_service(config).unwrap_or(Self { trust, ..Self::default() })),
+            _ => return Ok(Self::from_service(config).unwrap_or(Self { trust, ..Self::default() })),
         };
         Ok(Self { access_token: Some(token), trust, key_file })
     }
 
     /// The operator's token of the service on this machine. Nobody asked for it, so it only goes to servers that its pin vouches
     /// for, whatever `ca_file` says. Other addresses are called without it.
-    fn of_service(config: &ClientConfig) -> Option<Self> {
+    fn from_service(config: &ClientConfig) -> Option<Self> {
         let settings = ConfigFile::read(Path::new(SERVICE_SETTINGS)).ok()?;
         let key_file = PathBuf::from(settings.values.get("cluster_key_file")?);
         let (addresses, timeout) = (&config.addresses, config.timeout);

@@ -57,8 +57,10 @@ pub(super) fn with_tip(mut error: clap::Error, arguments: &[OsString]) -> clap::
 
 fn tip(error: &clap::Error, arguments: &[OsString]) -> Option<String> {
     let root = Cli::command();
-    let command =
-        arguments.iter().skip(1).fold(&root, |it, word| it.find_subcommand(word).unwrap_or(it));
+    let command = arguments
+        .iter()
+        .skip(1)
+        .fold(&root, |command, word| command.find_subcommand(word).unwrap_or(command));
     let text = |kind| error.get(kind).map(ToString::to_string);
     let word = text(ContextKind::InvalidSubcommand).or_else(|| text(ContextKind::InvalidArg))?;
     let names_app = match error.kind() {
@@ -72,9 +74,9 @@ fn tip(error: &clap::Error, arguments: &[OsString]) -> Option<String> {
         return Some(PYTHON_WORKER.to_owned());
     }
     let exists = |name: &&&str| match name.strip_prefix("--") {
-        Some(flag) => command
-            .get_arguments()
-            .any(|it| it.get_long_and_visible_aliases().is_some_and(|it| it.contains(&flag))),
+        Some(flag) => command.get_arguments().any(|arg| {
+            arg.get_long_and_visible_aliases().is_some_and(|values| values.contains(&flag))
+        }),
         None => command.find_subcommand(name).is_some(),
     };
     let (_, ours) = SYNONYMS.iter().find(|(theirs, _)| theirs.contains(&word.as_str()))?;

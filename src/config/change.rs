@@ -31,7 +31,7 @@ impl SettingsChange {
         for (key, value) in values {
             let error = |reason| ConfigError { key: key.to_owned(), reason, origin: None };
             let setting = setting(key).filter(|_| CHANGEABLE.contains(&key));
-            let setting = setting.ok_or_else(|| error(why_not(key)))?;
+            let setting = setting.ok_or_else(|| error(refusal_reason(key)))?;
             let value = setting.check(value).map_err(error)?;
             match key {
                 "hold_ms" => change.hold_ms = value.parse().ok(),
@@ -57,7 +57,7 @@ impl SettingsChange {
     }
 }
 
-fn why_not(key: &str) -> String {
+fn refusal_reason(key: &str) -> String {
     if settings(Audience::Server).iter().any(|setting| setting.key == key) {
         "can't change while the node runs: restart it with the new value".into()
     } else {
@@ -87,7 +87,9 @@ mod tests {
         for (side, reason) in
             [(Audience::Server, "restart it"), (Audience::Client, "isn't a server setting")]
         {
-            for setting in settings(side).iter().filter(|it| !CHANGEABLE.contains(&it.key)) {
+            for setting in
+                settings(side).iter().filter(|setting| !CHANGEABLE.contains(&setting.key))
+            {
                 let error = SettingsChange::resolve([(setting.key, "1")]).unwrap_err();
                 assert!(error.reason.contains(reason), "{error}");
             }

@@ -86,8 +86,10 @@ impl ClientConfig {
             None => None,
         };
         // A flag comes before a variable, as for all settings.
-        let has_flag =
-            raw.values.get("access_token_file").is_some_and(|it| it.origin == Origin::Flag);
+        let has_flag = raw
+            .values
+            .get("access_token_file")
+            .is_some_and(|sourced| sourced.origin == Origin::Flag);
         if !errors.is_empty() {
             return Err(ConfigErrors(errors));
         }
@@ -120,7 +122,8 @@ fn take<T>(
     parse: impl FnOnce(&str) -> Result<T, String>,
 ) -> Option<T> {
     let given = raw.values.get(key)?;
-    let checked = setting(key).map_or(Ok(given.value.clone()), |it| it.check(&given.value));
+    let checked =
+        setting(key).map_or(Ok(given.value.clone()), |setting| setting.check(&given.value));
     let parsed = checked.and_then(|text| parse(&text));
     parsed
         .map_err(|reason| {
@@ -146,7 +149,8 @@ fn timeout(text: &str) -> Result<Duration, String> {
 fn addresses(text: &str) -> Result<Vec<String>, String> {
     let count = parse::list(text).count();
     let parse = |(n, text): (u32, _)| {
-        address::base_url(text).map_err(|it| if count > 1 { format!("item {n}: {it}") } else { it })
+        address::base_url(text)
+            .map_err(|base_url| if count > 1 { format!("item {n}: {base_url}") } else { base_url })
     };
     let addresses = (1..).zip(parse::list(text)).map(parse).collect::<Result<Vec<_>, _>>()?;
     if addresses.is_empty() { Err("must name at least one server".into()) } else { Ok(addresses) }

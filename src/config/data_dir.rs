@@ -23,7 +23,7 @@ pub enum DataDirSearch {
 
 impl DataDirSearch {
     /// Returns where to look; `None` if the node has a `node_id`, or there is no place to look.
-    pub fn of(raw: &RawConfig, environment: &ProcessEnvironment) -> Option<Self> {
+    pub fn new(raw: &RawConfig, environment: &ProcessEnvironment) -> Option<Self> {
         if raw.values.contains_key("node_id") {
             return None;
         }
@@ -84,7 +84,7 @@ mod tests {
 
     #[test]
     fn only_a_node_without_a_name_is_looked_for() {
-        let of = |flags: &[_]| DataDirSearch::of(&raw(flags), &environment());
+        let of = |flags: &[_]| DataDirSearch::new(&raw(flags), &environment());
         assert_eq!(of(&[("node_id", "a")]), None);
         assert_eq!(of(&[("data_dir", "/d")]), Some(DataDirSearch::Directory("/d".into())));
         let folder = DataDirSearch::Folder { folder: "/x/quorate".into(), fresh: "box".into() };

@@ -314,8 +314,8 @@ mod tests {
             ("c.toml", "a = 1\na = 2\n", "line 2: duplicate key"),
             ("c.toml", "a = 1\nb = = 2\n", "line 2: "),
         ] {
-            let said = parse(Path::new(name), text).unwrap_err();
-            assert!(said.starts_with(problem) && said.lines().count() == 1, "{said}");
+            let message = parse(Path::new(name), text).unwrap_err();
+            assert!(message.starts_with(problem) && message.lines().count() == 1, "{message}");
         }
     }
 }

@@ -216,7 +216,7 @@ impl FileParser {
 
     fn port(&mut self, at: &str, value: Option<&Node>) -> Option<u16> {
         let text = value?.scalar().map_or("", |scalar| scalar.meant.as_str());
-        match parse::within(text, 1..=u16::MAX) {
+        match parse::number_in_range(text, 1..=u16::MAX) {
             Ok(port) => Some(port),
             Err(reason) => {
                 self.problem(at, reason);

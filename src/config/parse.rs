@@ -25,14 +25,14 @@ pub fn duration(text: &str) -> Result<Duration, String> {
 pub(super) fn milliseconds(text: &str, range: RangeInclusive<u64>) -> Result<u64, String> {
     let is_bare = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     if is_bare {
-        return within(text, range);
+        return number_in_range(text, range);
     }
     let value = u64::try_from(duration(text)?.as_millis()).unwrap_or(u64::MAX);
     in_range(value, text, range)
 }
 
 /// Parses a number within a range.
-pub(super) fn within<T>(text: &str, range: RangeInclusive<T>) -> Result<T, String>
+pub(super) fn number_in_range<T>(text: &str, range: RangeInclusive<T>) -> Result<T, String>
 where
     T: FromStr + PartialOrd + Display,
 {
@@ -55,7 +55,7 @@ fn in_range<T: PartialOrd + Display>(
 }
 
 /// Parses `true` or `false`, or a synonym such as `yes` or `off`.
-pub(super) fn truth(text: &str) -> Result<bool, String> {
+pub(super) fn boolean(text: &str) -> Result<bool, String> {
     match text.to_ascii_lowercase().as_str() {
         "true" | "yes" | "on" | "1" => Ok(true),
         "false" | "no" | "off" | "0" => Ok(false),
@@ -79,7 +79,7 @@ pub(super) fn text(text: &str) -> Result<String, String> {
 pub fn secret_file(text: &str) -> Result<String, String> {
     // Keys and tokens have at least 32 letters and digits in a row. Folders may have such names, too.
     let has_long_word =
-        text.split(|it: char| !it.is_ascii_alphanumeric()).any(|word| word.len() >= 32);
+        text.split(|text: char| !text.is_ascii_alphanumeric()).any(|word| word.len() >= 32);
     // The second is `-----BEGIN` in Base64.
     let is_pem = text.contains("-----BEGIN") || text.starts_with("LS0tLS1CRUdJT");
     let is_path = !text.starts_with('#') && text.contains(['/', '.']);

@@ -13,7 +13,7 @@ pub struct ProcessEnvironment {
 
 impl ProcessEnvironment {
     /// Reads the environment of this process.
-    pub fn of_this_process() -> Self {
+    pub fn current() -> Self {
         let variables = std::env::vars_os()
             .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
             .collect();

@@ -25,7 +25,7 @@ pub fn is_token(word: &str) -> bool {
 
 /// The length of the secret at the end of a token of a cluster.
 fn secret_in(word: &str) -> Option<usize> {
-    let token = AccessToken::of_cluster(&format!("Bearer {word}"))?;
+    let token = AccessToken::from_cluster(&format!("Bearer {word}"))?;
     let secret = token.secret();
     let is_random = secret.bytes().all(|byte| byte.is_ascii_alphanumeric());
     (is_random && secret.len() >= SECRET_CHARACTERS_MIN).then_some(secret.len())
@@ -45,7 +45,7 @@ pub fn masked(message: &str, environment: &ProcessEnvironment, keys: SecretMaski
     // JSON has the line break before a key as `\n`.
     let lines = message.split_inclusive("\\n");
     let is_end = |sign: char| !sign.is_ascii_alphanumeric() && sign != '_';
-    let shown = lines.flat_map(|line| line.split_inclusive(is_end)).map(|piece| {
+    let masked = lines.flat_map(|line| line.split_inclusive(is_end)).map(|piece| {
         let (word, end) = piece.split_at(piece.trim_end_matches(is_end).len());
         // Folders of containers have such names, too.
         let key =
@@ -55,7 +55,7 @@ pub fn masked(message: &str, environment: &ProcessEnvironment, keys: SecretMaski
             None => piece.to_owned(),
         }
     });
-    shown.collect()
+    masked.collect()
 }
 
 #[cfg(test)]
@@ -67,9 +67,9 @@ mod tests {
         let (token, key, pin) = (AccessToken::generate(), "0a".repeat(32), "a".repeat(52));
         let (pinned, token) = (token.with_pin(&pin), token.as_str());
         let message = format!("`{token}` é {}: /run/{key}/x q0_name \\n{key}", pinned.as_str());
-        let shown = |keys| masked(&message, &ProcessEnvironment::default(), keys);
+        let display = |keys| masked(&message, &ProcessEnvironment::default(), keys);
         let beginning = format!("`q0_***` é q1_{pin}_***: /run/{key}/x q0_name \\n");
-        assert_eq!(shown(SecretMasking::Masked), format!("{beginning}***"));
-        assert_eq!(shown(SecretMasking::Shown), format!("{beginning}{key}"));
+        assert_eq!(display(SecretMasking::Masked), format!("{beginning}***"));
+        assert_eq!(display(SecretMasking::Shown), format!("{beginning}{key}"));
     }
 }

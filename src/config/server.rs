@@ -322,8 +322,9 @@ impl Resolver<'_> {
             Some(Sourced { value, origin }) => (Ok(value), Some(origin)),
             None => (default, None),
         };
-        let checked =
-            value.and_then(|value| setting(key).map_or(Ok(value.clone()), |it| it.check(&value)));
+        let checked = value.and_then(|value| {
+            setting(key).map_or(Ok(value.clone()), |setting| setting.check(&value))
+        });
         let settled = match checked {
             Ok(value) => Some(Sourced { value, origin: origin.unwrap_or(Origin::Default) }),
             Err(reason) => {

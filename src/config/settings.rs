@@ -91,10 +91,12 @@ impl SettingDefinition {
         match self.kind {
             Text(_, check) => check(text),
             Word(_, words) => parse::word(text, &words()),
-            Truth | Switch => parse::truth(text).map(|truth| truth.to_string()),
+            Truth | Switch => parse::boolean(text).map(|truth| truth.to_string()),
             // Without a value, the default depends on the machine.
             Number(..) if text.is_empty() && matches!(self.default, Open(_)) => Ok(String::new()),
-            Number(min, max) => parse::within(text, min..=max).map(|number| number.to_string()),
+            Number(min, max) => {
+                parse::number_in_range(text, min..=max).map(|number| number.to_string())
+            }
             Milliseconds(min, max) => {
                 parse::milliseconds(text, min..=max).map(|number| number.to_string())
             }

@@ -4,12 +4,12 @@
 /// may be wrong, missing, extra or swapped with its neighbor. The beginning of a word is similar, too.
 pub(super) fn nearest<'a>(given: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let given = bare(given);
-    let letters = given.chars().count();
+    let length = given.chars().count();
     let rated = known.filter_map(|word| {
         let known = bare(word);
         let distance = strsim::osa_distance(&given, &known);
-        let is_beginning = letters >= 4 && known.starts_with(&given);
-        let most = (letters.max(known.chars().count()) / 3).min(3);
+        let is_beginning = length >= 4 && known.starts_with(&given);
+        let most = (length.max(known.chars().count()) / 3).min(3);
         (distance <= most || is_beginning).then_some((distance, word))
     });
     rated.min_by_key(|(distance, _)| *distance).map(|(_, word)| word)

@@ -21,7 +21,7 @@ pub(super) struct AccessRefusalPeriod(Option<(Instant, Instant)>);
 
 impl AccessRefusalPeriod {
     /// Notes a refusal. Returns whether refusals have lasted for `timeout`.
-    pub(super) fn have_lasted(&mut self, timeout: Duration, now: Instant) -> bool {
+    pub(super) fn record_and_check_timeout(&mut self, timeout: Duration, now: Instant) -> bool {
         let series = self.0.filter(|(_, last)| now < *last + FORGOTTEN_AFTER);
         let first = series.map_or(now, |(first, _)| first);
         self.0 = Some((first, now));
@@ -44,14 +44,14 @@ pub(super) fn refusal_timeout(
 
 /// Whether a refusal means that this token is revoked or has expired. A token of an access file may be accepted again.
 pub(super) fn has_ended(error: &ClientError, token: &AccessToken) -> bool {
-    error.is_unauthorized() && AccessToken::of_cluster(&token.credentials()).is_some()
+    error.is_unauthorized() && AccessToken::from_cluster(&token.credentials()).is_some()
 }
 
 /// Whether a refused call may succeed later, after a change of the access tokens or of a proxy that responds instead of the
 /// servers while they restart.
 pub fn is_transient(error: &ClientError) -> bool {
     let is_denied = matches!(error, ClientError::Api(error) if matches!(error.code, Code::Unauthorized | Code::Forbidden));
-    error.may_be_answered_yet() || is_denied || matches!(error, ClientError::BadAnswer { .. })
+    error.may_still_get_response() || is_denied || matches!(error, ClientError::BadAnswer { .. })
 }
 
 #[cfg(test)]
@@ -63,8 +63,9 @@ mod tests {
     #[test]
     fn only_an_unbroken_series_of_refusals_counts() {
         let (mut refusals, start) = (AccessRefusalPeriod::default(), Instant::now());
-        let lasted = [0, 3, 6, 60, 63, 66, 69, 72]
-            .map(|second| refusals.have_lasted(IDLE_TIMEOUT, start + Duration::from_secs(second)));
+        let lasted = [0, 3, 6, 60, 63, 66, 69, 72].map(|second| {
+            refusals.record_and_check_timeout(IDLE_TIMEOUT, start + Duration::from_secs(second))
+        });
         assert_eq!(lasted, [false, false, false, false, false, false, false, true]);
     }
 

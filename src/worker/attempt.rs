@@ -28,7 +28,7 @@ use super::{
     program::StartError,
     reply::PostOutcome,
     script::{History, LocalState, ScriptEnd, ScriptJob, WorkflowRun},
-    settlement::{Diagnostics, Settlement, last_moment},
+    settlement::{Diagnostics, Settlement, wait_for_deadline},
     stdio::{OUTPUT_TIMEOUT, StdioTasks},
 };
 
@@ -185,9 +185,9 @@ impl AttemptContext {
         variables.push(("QUEUE_RESTARTS", history.restarts.to_string()));
         let mut child = match self.start(program, arguments, variables) {
             Ok(child) => child,
-            Err(error) => return self.release(LocalFailure::of_start(&error), true).await,
+            Err(error) => return self.release(LocalFailure::from_start(&error), true).await,
         };
-        let streams = StdioTasks::of(
+        let streams = StdioTasks::new(
             &mut child,
             self.work.payload.clone(),
             &self.outputs,
@@ -223,7 +223,7 @@ impl AttemptContext {
             Ok(Ok(end)) => self.on_end(workflow, history, end, streams, arguments).await,
             Ok(Err(error)) => {
                 let error = format!("can't wait for the command: {error}");
-                self.settle(Settlement::fail(error), None, SETTLE_TIMEOUT).await;
+                self.report_result(Settlement::fail(error), None, SETTLE_TIMEOUT).await;
                 HostHealthVerdict::Nothing
             }
             Err(why) => {
@@ -240,7 +240,7 @@ impl AttemptContext {
         tokio::select! {
             biased;
             why = self.lease.lost() => Err(Some(why)),
-            () = last_moment(self.stop_by.clone()) => Err(None),
+            () = wait_for_deadline(self.stop_by.clone()) => Err(None),
             done = work => Ok(done),
         }
     }
@@ -249,7 +249,7 @@ impl AttemptContext {
     async fn announce_drain(&self, dir: &AttemptDir) {
         let marker = if self.work.max_attempts == 1 { Marker::Finishing } else { Marker::Draining };
         let (mut is_draining, mut announced) = (self.is_draining.clone(), false);
-        while is_draining.wait_for(|it| *it != announced).await.is_ok() {
+        while is_draining.wait_for(|flag| *flag != announced).await.is_ok() {
             announced = !announced;
             dir.set(marker, announced);
         }
@@ -277,7 +277,7 @@ impl AttemptContext {
     /// Ends an attempt whose work was stopped: because the job is lost, or with `None` because the worker ends.
     async fn on_stopped(&self, why: Option<Lost>, is_unstarted: bool) -> HostHealthVerdict {
         let Some(why) = why else {
-            self.settle(self.interruption(is_unstarted), None, SHUTDOWN_GRACE).await;
+            self.report_result(self.interruption(is_unstarted), None, SHUTDOWN_GRACE).await;
             return HostHealthVerdict::Nothing;
         };
 
@@ -291,7 +291,8 @@ impl AttemptContext {
                 self.observe(&event);
                 return HostHealthVerdict::Worked { next: None };
             }
-            is_stale |= matches!(refusal, ClientError::Api(it) if it.code == Code::StaleToken);
+            is_stale |=
+                matches!(refusal, ClientError::Api(error) if error.code == Code::StaleToken);
         }
 
         self.observe(&WorkerEvent::LeaseLost { work: Arc::clone(&self.work), why });
@@ -340,14 +341,15 @@ impl AttemptContext {
         streams: StdioTasks,
         arguments: &[OsString],
     ) -> HostHealthVerdict {
-        let (code, status) = (end.status.and_then(|it| it.code()), end.status.unwrap_or_default());
+        let (code, status) =
+            (end.status.and_then(|status| status.code()), end.status.unwrap_or_default());
         let both = Arc::clone(&streams.both);
         let (found, output, stderr) = streams.end().await;
         let log = both.lock().expect("nothing panics while it is locked").end();
         let [output, stderr, log] =
             [output, stderr, log].map(|text| self.options.secrets.masked(&text));
         let payload = self.work.payload.get();
-        let local_failure = LocalFailure::of_end(status, &stderr, arguments, payload);
+        let local_failure = LocalFailure::from_end(status, &stderr, arguments, payload);
         if let Some(local_failure) = local_failure
             && !end.calls.has_error(code)
             && self.record.may_be_local(&self.work.work_id)
@@ -356,18 +358,18 @@ impl AttemptContext {
         {
             return self.release(local_failure, false).await;
         }
-        self.record.note_work();
+        self.record.record_work();
         // The error has only stderr, or else stdout.
         if !(status.success() || output.is_empty() || stderr.is_empty()) {
-            let remark = Diagnostics::of_log(&log);
+            let remark = Diagnostics::from_log(&log);
             drop(timeout(OUTPUT_TIMEOUT, remark.leave(&self.client, &self.work)).await);
         }
 
-        let plain = Settlement::of(status, found, [&output, &stderr, &log]);
+        let plain = Settlement::new(status, found, [&output, &stderr, &log]);
         let settlement = tokio::select! {
             biased;
             settlement = Box::pin(self.script_settlement(workflow, history, end, plain)) => settlement,
-            () = last_moment(self.settle_by.clone()) => return self.on_stopped(None, false).await,
+            () = wait_for_deadline(self.settle_by.clone()) => return self.on_stopped(None, false).await,
         };
         match settlement {
             Some(settlement) => self.settle_and_claim(settlement).await,
@@ -386,7 +388,7 @@ impl AttemptContext {
         match workflow.check_path(history, &end).await {
             Ok(None) if end.is_workflow() => {
                 end.calls.mask(&self.options.secrets);
-                let code = end.status.and_then(|it| it.code());
+                let code = end.status.and_then(|status| status.code());
                 Some(workflow.settlement(code, end.calls, plain).await)
             }
             Ok(None) => Some(plain),
@@ -407,7 +409,9 @@ impl AttemptContext {
             .borrow()
             .zip(queues)
             .map(|(session, queues)| ClaimRequest { queues, ..self.options.claim(session) });
-        HostHealthVerdict::Worked { next: self.settle(settlement, claim, SETTLE_TIMEOUT).await }
+        HostHealthVerdict::Worked {
+            next: self.report_result(settlement, claim, SETTLE_TIMEOUT).await,
+        }
     }
 
     /// Releases the job. Its attempt doesn't count, because the failure was local.
@@ -420,14 +424,14 @@ impl AttemptContext {
             why: local_failure.to_string(),
             is_unstarted,
         };
-        self.settle(release, None, SETTLE_TIMEOUT).await;
+        self.report_result(release, None, SETTLE_TIMEOUT).await;
         HostHealthVerdict::LocalFailure(local_failure)
     }
 
     /// Reports a result to the servers, repeatedly while that may help. This doesn't depend on the job's lease: the
     /// command has ended, and the servers refuse its token if another worker has the job. With a claim, returns the
     /// worker's next job, if there is one.
-    async fn settle(
+    async fn report_result(
         &self,
         mut settlement: Settlement,
         claim: Option<ClaimRequest>,
@@ -441,7 +445,7 @@ impl AttemptContext {
         let reported = tokio::select! {
             biased;
             reported = settlement.report(&self.client, &self.work, claim, retrying) => Some(reported),
-            () = last_moment(self.settle_by.clone()) => None,
+            () = wait_for_deadline(self.settle_by.clone()) => None,
             () = sleep(timeout) => None,
         };
         let (next, event) = match reported {

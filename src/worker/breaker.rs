@@ -125,7 +125,8 @@ impl CircuitBreaker {
         let paused_until = |circuit: &Circuit| Some(circuit.next_post).filter(|at| *at > now);
         let until = self.queues.values().filter_map(paused_until).min();
         let mut queues = self.named.clone();
-        queues.retain(|it| self.queues.get(&Some(it.clone())).and_then(paused_until).is_none());
+        queues
+            .retain(|queue| self.queues.get(&Some(queue.clone())).and_then(paused_until).is_none());
         ClaimLimits { queues: (until.is_none() || !queues.is_empty()).then_some(queues), until }
     }
 
@@ -169,7 +170,8 @@ impl CircuitBreaker {
         let queue = self.queue_of(work);
         let queue = self.queues.entry(queue).or_insert_with(|| {
             // Shares take turns, so a healthy one may come after all that fail.
-            let failing = self.shares.values().filter(|it| it.circuit.is_some()).count();
+            let failing =
+                self.shares.values().filter(|share_record| share_record.circuit.is_some()).count();
             Circuit::new(work, REJECTIONS_MAX + failing.min(10 * REJECTIONS_MAX), now)
         });
         let job = self.jobs.entry(work.work_id.clone()).or_insert(job);
@@ -180,7 +182,7 @@ impl CircuitBreaker {
             outage_ended_at: None,
             forget_at: now,
         });
-        let is_own_fault = share.blames(job, sent, now);
+        let is_own_fault = share.must_use_attempt(job, sent, now);
         let circuit = share.circuit.get_or_insert_with(|| Circuit::new(work, REJECTIONS_MAX, now));
         let (age, busy) = (now - job.first_rejected, (now - sent) / self.slots.max(1));
         for each in [&mut *queue, &mut *circuit] {
@@ -209,7 +211,7 @@ impl CircuitBreaker {
         self.queues.remove(&queue);
         let was_rejected = self.jobs.remove(&work.work_id).is_some();
         if let Some(share) = self.shares.get_mut(&share_of(work)) {
-            if share.circuit.take().is_some_and(|it| now >= it.since + GRACE) {
+            if share.circuit.take().is_some_and(|circuit| now >= circuit.since + GRACE) {
                 share.outage_ended_at = Some(now);
             }
             share.accepted = Some((sent, now));
@@ -220,9 +222,11 @@ impl CircuitBreaker {
     fn make_space(&mut self, now: Instant) {
         if self.swept_at.is_none_or(|at| now >= at + SWEEP_INTERVAL) {
             self.swept_at = Some(now);
-            self.jobs.retain(|_, it| now < it.forget_at);
-            self.shares.retain(|_, it| now < it.forget_at);
-            self.queues.retain(|_, it| now < it.last_retry.max(it.next_post) + FORGET_AFTER);
+            self.jobs.retain(|_, job_record| now < job_record.forget_at);
+            self.shares.retain(|_, share_record| now < share_record.forget_at);
+            self.queues.retain(|_, circuit| {
+                now < circuit.last_retry.max(circuit.next_post) + FORGET_AFTER
+            });
         }
         if self.jobs.len() > JOBS_MAX {
             self.jobs.pop_last();
@@ -234,8 +238,11 @@ impl CircuitBreaker {
 
     fn open_circuits(&mut self, work: &GrantedWork) -> impl Iterator<Item = &mut Circuit> {
         let queue = self.queue_of(work);
-        let share = self.shares.get_mut(&share_of(work)).and_then(|it| it.circuit.as_mut());
-        self.queues.get_mut(&queue).into_iter().chain(share).filter(|it| it.is_open())
+        let share = self
+            .shares
+            .get_mut(&share_of(work))
+            .and_then(|share_record| share_record.circuit.as_mut());
+        self.queues.get_mut(&queue).into_iter().chain(share).filter(|circuit| circuit.is_open())
     }
 
     fn queue_of(&self, work: &GrantedWork) -> Option<QueueName> {
@@ -280,8 +287,9 @@ impl Circuit {
         age: Duration,
         now: Instant,
     ) -> Duration {
-        self.backlog_delay_max = interval
-            .map_or(Duration::ZERO, |it| self.backlog_delay_max + it * STARTS_PER_REJECTION);
+        self.backlog_delay_max = interval.map_or(Duration::ZERO, |interval| {
+            self.backlog_delay_max + interval * STARTS_PER_REJECTION
+        });
         (age.max(now - self.since) * 2).min(self.backlog_delay_max)
     }
 
@@ -309,7 +317,7 @@ impl Circuit {
 
 impl ShareRecord {
     /// Whether a job that was just rejected must use an attempt: the receiver accepts other jobs, or no outage explains it any more.
-    fn blames(&self, job: &JobRecord, sent: Instant, now: Instant) -> bool {
+    fn must_use_attempt(&self, job: &JobRecord, sent: Instant, now: Instant) -> bool {
         // Requests that were in flight during a recovery still fail after it.
         let is_recovering = self.outage_ended_at.is_some_and(|at| sent < at + GRACE);
         let is_evidence = |(began, ended): (Instant, Instant)| {

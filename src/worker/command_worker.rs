@@ -118,7 +118,7 @@ impl WorkerOptions {
             labels: self.labels.clone(),
             capacity: self.capacity.clone(),
             rank: self.rank,
-            dependencies: matches!(&self.handler, JobHandler::Post(it) if it.options.has_dependencies),
+            dependencies: matches!(&self.handler, JobHandler::Post(endpoint) if endpoint.options.has_dependencies),
             ..ClaimRequest::new(self.worker.clone())
         }
     }
@@ -309,7 +309,7 @@ impl CommandWorker {
             breaker: SharedBreaker::new(&options),
             options: Arc::new(options),
             observer,
-            outputs: SharedStdoutStderr::of_process(),
+            outputs: SharedStdoutStderr::from_process(),
             logs: None,
             record: Arc::default(),
             backoff: LocalFailureBackoff::new(warm_up),
@@ -360,7 +360,7 @@ impl CommandWorker {
             self.claim_if_due();
             let is_draining = self.is_ending() || self.is_drained;
             self.is_draining
-                .send_if_modified(|it| std::mem::replace(it, is_draining) != is_draining);
+                .send_if_modified(|flag| std::mem::replace(flag, is_draining) != is_draining);
             let wake_at = [self.may_claim().then(|| self.claim_due_at()), self.backoff.proven_at()];
             tokio::select! {
                 biased;
@@ -385,8 +385,8 @@ impl CommandWorker {
                     }
                 }
                 claimed = result(self.claiming.as_mut().map(|(_, claiming)| claiming)) => {
-                    let is_last = self.claiming.take().is_some_and(|(it, _)| it.wait_ms == Some(BURST_WAIT_MS));
-                    if is_last && claimed.as_ref().is_ok_and(|it| it.value.items.is_empty()) {
+                    let is_last = self.claiming.take().is_some_and(|(request, _)| request.wait_ms == Some(BURST_WAIT_MS));
+                    if is_last && claimed.as_ref().is_ok_and(|response| response.value.items.is_empty()) {
                         self.drain(self.options.drain);
                     }
                     if let Err(error) = self.on_claimed(claimed) {
@@ -421,10 +421,11 @@ impl CommandWorker {
             && self.claim_at <= now
             && let Some(claim) = self.claim(now)
         {
-            let (client, asked, leases) = (self.client.clone(), claim.clone(), self.leases.clone());
+            let (client, request, leases) =
+                (self.client.clone(), claim.clone(), self.leases.clone());
             let claimed = tokio::spawn(async move {
                 leases.expect_jobs().await;
-                client.claim_batch(asked).await
+                client.claim_batch(request).await
             });
             self.claiming = Some((claim, claimed));
         }
@@ -534,7 +535,7 @@ impl CommandWorker {
                 self.observer.observe(&WorkerEvent::DeclaredDead { session: session + 1 });
                 Ok(())
             }
-            Err(error) if error.may_be_answered_yet() => {
+            Err(error) if error.may_still_get_response() => {
                 if self.options.is_burst
                     && self.attempts.is_empty()
                     && self.outage_since.get_or_insert_with(Instant::now).elapsed()
@@ -604,7 +605,7 @@ impl CommandWorker {
             self.client.access_token().as_ref(),
             self.attempts.len(),
         );
-        if self.refusals.have_lasted(timeout, Instant::now()) {
+        if self.refusals.record_and_check_timeout(timeout, Instant::now()) {
             return Err(WorkerError::Refused(error.clone()));
         }
         Ok(())
@@ -727,7 +728,8 @@ mod tests {
     /// The number of local failures in a row after which a worker ends; `None` if it outlasts 100.
     fn ends_after(command_worker: &mut CommandWorker) -> Option<u32> {
         (1..=100).find(|_| {
-            let verdict = HostHealthVerdict::LocalFailure(LocalFailure::of_endpoint(String::new()));
+            let verdict =
+                HostHealthVerdict::LocalFailure(LocalFailure::from_endpoint(String::new()));
             command_worker.on_ended(FinishedAttempt { began: Instant::now(), verdict }).is_err()
         })
     }

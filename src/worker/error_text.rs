@@ -6,17 +6,17 @@ const GROUPED_BY: usize = 300;
 
 /// The error of a command whose end is described by `ended`, and whose last output was `output`.
 pub(super) fn error(ended: &str, output: &str) -> String {
-    let said = gist(output);
+    let line = main_line(output);
     match output {
         "" => ended.to_owned(),
-        _ if said == output => format!("{said}\n{ended}"),
+        _ if line == output => format!("{line}\n{ended}"),
         // Pads with spaces, so that the rest of the output doesn't put equal errors into different groups.
-        _ => format!("{:<GROUPED_BY$}\n{output}", format!("{said}\n{ended}")),
+        _ => format!("{:<GROUPED_BY$}\n{output}", format!("{line}\n{ended}")),
     }
 }
 
 /// The line that says what went wrong: the exception's line if there is a stack trace, else the last line.
-fn gist(output: &str) -> &str {
+fn main_line(output: &str) -> &str {
     let lines: Vec<&str> = output.lines().filter(|line| !line.trim().is_empty()).collect();
     let is_indented = |line: &str| line.starts_with([' ', '\t']);
     let after_last = |is_head: &dyn Fn(&str) -> bool| {
@@ -42,7 +42,7 @@ mod tests {
 
     #[test]
     fn the_line_that_says_what_went_wrong_comes_first() {
-        for (output, said) in [
+        for (output, message) in [
             ("no disk", "no disk"),
             ("reading a.txt\nno disk", "no disk"),
             (
@@ -66,8 +66,8 @@ mod tests {
                 "panic: no disk",
             ),
         ] {
-            assert_eq!(gist(output), said);
-            assert!(error("it ended", output).starts_with(&format!("{said}\nit ended")));
+            assert_eq!(main_line(output), message);
+            assert!(error("it ended", output).starts_with(&format!("{message}\nit ended")));
         }
         assert_eq!(error("it ended", ""), "it ended");
     }

@@ -23,13 +23,13 @@ pub(super) async fn report(
     lease: &Lease,
     output: impl Fn() -> String,
 ) {
-    let (mut said, mut pause) = (String::new(), POLL_INTERVAL_MIN);
+    let (mut latest, mut pause) = (String::new(), POLL_INTERVAL_MIN);
     loop {
         sleep(pause).await;
         pause = (pause * 2).min(POLL_INTERVAL_MAX);
         let all = output();
         let end = end_of(&all, LOG_BYTES_MAX);
-        if end == said {
+        if end == latest {
             continue;
         }
         match is_free(client, work).await {
@@ -37,7 +37,7 @@ pub(super) async fn report(
                 if let Ok(progress) = to_raw_value(&json!({ "log": end })) {
                     lease.progress(progress);
                 }
-                end.clone_into(&mut said);
+                end.clone_into(&mut latest);
             }
             Ok(false) => pending().await,
             // Heartbeats detect the problem.
@@ -54,12 +54,13 @@ pub(super) async fn is_free(client: &Client, work: &GrantedWork) -> Result<bool,
 
 /// Whether the job's progress comes from its command, and not from a worker that stored output there.
 fn is_from_command(job: &Job) -> bool {
-    let Some(said) = &job.progress else { return false };
-    let is_ours = |said: &Value| {
-        said.as_object()
-            .is_some_and(|said| said.keys().all(|key| ["log", "output", "note"].contains(&&**key)))
+    let Some(progress) = &job.progress else { return false };
+    let is_ours = |progress: &Value| {
+        progress.as_object().is_some_and(|progress| {
+            progress.keys().all(|key| ["log", "output", "note"].contains(&&**key))
+        })
     };
-    !serde_json::from_str::<Value>(said.get()).is_ok_and(|said| is_ours(&said))
+    !serde_json::from_str::<Value>(progress.get()).is_ok_and(|progress| is_ours(&progress))
 }
 
 #[cfg(test)]

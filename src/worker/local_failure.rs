@@ -32,16 +32,16 @@ impl LocalFailure {
         self.is_not_found
     }
 
-    pub(super) fn of_start(error: &StartError) -> Self {
+    pub(super) fn from_start(error: &StartError) -> Self {
         Self { reason: error.to_string(), is_not_found: error.is_not_found() }
     }
 
-    pub(super) fn of_endpoint(reason: String) -> Self {
+    pub(super) fn from_endpoint(reason: String) -> Self {
         Self { reason, is_not_found: false }
     }
 
     /// Decides from a command's exit and output whether the failure was local.
-    pub(super) fn of_end(
+    pub(super) fn from_end(
         status: ExitStatus,
         stderr: &str,
         arguments: &[OsString],
@@ -93,7 +93,7 @@ struct HistoryState {
 
 impl ReleasedJobHistory {
     /// Notes that a command did its work, successfully or not.
-    pub(super) fn note_work(&self) {
+    pub(super) fn record_work(&self) {
         self.0.lock().expect("nothing panics while it is locked").worked += 1;
     }
 
@@ -117,7 +117,7 @@ mod tests {
 
     fn end(code: i32, stderr: &str, payload: &str) -> Option<LocalFailure> {
         let arguments = ["-c", "convert \"$1\""].map(OsString::from);
-        LocalFailure::of_end(ExitStatus::from_raw(code << 8), stderr, &arguments, payload)
+        LocalFailure::from_end(ExitStatus::from_raw(code << 8), stderr, &arguments, payload)
     }
 
     #[test]
@@ -152,7 +152,7 @@ mod tests {
         let (record, job) = (ReleasedJobHistory::default(), |name| JobId::parse(name).unwrap());
         assert!(record.may_be_local(&job("a")));
         assert!(record.may_be_local(&job("a")), "nothing has worked yet");
-        record.note_work();
+        record.record_work();
         assert!(!record.may_be_local(&job("a")));
         assert!(record.may_be_local(&job("b")), "it is the first time");
     }

@@ -138,8 +138,10 @@ async fn send(client: Client, logs: JobLogs, mut closing: watch::Receiver<bool>)
         let (items, sent) =
             if now < paused_until { Default::default() } else { request(&mut buffers) };
         if items.is_empty() {
-            let retry_at =
-                buffers.iter().filter_map(|it| lock(it).retry_at().filter(|at| *at > now)).min();
+            let retry_at = buffers
+                .iter()
+                .filter_map(|buffer| lock(buffer).retry_at().filter(|at| *at > now))
+                .min();
             tokio::select! {
                 biased;
                 Ok(()) = closing.changed() => {}
@@ -166,7 +168,7 @@ async fn send(client: Client, logs: JobLogs, mut closing: watch::Receiver<bool>)
                     sent.iter().zip(&request.items).zip(response.value.items)
                 {
                     match receipt {
-                        Item::Done(it) if it.status == LogStatus::Stored => {
+                        Item::Done(log_receipt) if log_receipt.status == LogStatus::Stored => {
                             lock(buffer).on_stored(item);
                         }
                         Item::Done(_) => {
@@ -181,7 +183,7 @@ async fn send(client: Client, logs: JobLogs, mut closing: watch::Receiver<bool>)
                 }
             }
             Err(error) => {
-                is_refused = !(error.may_be_answered_yet() || error.is_unauthorized());
+                is_refused = !(error.may_still_get_response() || error.is_unauthorized());
                 paused_until =
                     Instant::now() + if is_refused { REFUSED_PAUSE } else { FAILED_PAUSE };
             }
@@ -214,7 +216,7 @@ fn forget_ended(buffers: &mut Vec<SharedBuffer>, drops_max: u32) {
 
 /// The items of the next request, and their buffers.
 fn request(buffers: &mut [SharedBuffer]) -> (Vec<LogItem>, Vec<SharedBuffer>) {
-    buffers.sort_by_cached_key(|buffer| lock(buffer).turn());
+    buffers.sort_by_cached_key(|buffer| lock(buffer).send_priority());
     let mut free_bytes = LOG_WRITE_BYTES_MAX;
     let items = buffers.iter().filter_map(|buffer| {
         let item = lock(buffer).next_item(free_bytes)?;

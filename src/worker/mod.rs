@@ -58,4 +58,4 @@ pub use program::{StartError, find};
 pub use proxy::Proxy;
 pub use secrets::Secrets;
 pub use signature::{SECRET_PREFIX, Signer};
-pub use terminal::{PlainText, as_shown};
+pub use terminal::{PlainText, strip_control_characters};

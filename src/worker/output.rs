@@ -31,7 +31,7 @@ pub(super) struct SharedStdoutStderr {
 pub(super) type SharedWriter<W> = Arc<tokio::sync::Mutex<W>>;
 
 impl SharedStdoutStderr {
-    pub(super) fn of_process() -> Self {
+    pub(super) fn from_process() -> Self {
         let (stdout, stderr) = (io::stdout(), io::stderr());
         Self { stdout: Arc::new(stdout.into()), stderr: Arc::new(stderr.into()) }
     }
@@ -74,19 +74,19 @@ pub(super) fn end_of(text: &str, bytes_max: usize) -> &str {
 /// Inspects a stream while it is passed on.
 pub(super) trait Inspector {
     /// Takes a piece as the command printed it, and the output that is ready to be shown, with secrets masked.
-    fn inspect(&mut self, printed: &[u8], shown: &[u8]);
+    fn inspect(&mut self, printed: &[u8], masked: &[u8]);
 }
 
 impl Inspector for StdoutCapture {
-    fn inspect(&mut self, printed: &[u8], shown: &[u8]) {
+    fn inspect(&mut self, printed: &[u8], masked: &[u8]) {
         self.lines.take(printed, RESULT_BYTES_MAX, |line| self.result.take(line));
-        self.tail.take(shown);
+        self.tail.take(masked);
     }
 }
 
 impl Inspector for OutputTail {
-    fn inspect(&mut self, _: &[u8], shown: &[u8]) {
-        self.take(shown);
+    fn inspect(&mut self, _: &[u8], masked: &[u8]) {
+        self.take(masked);
     }
 }
 
@@ -99,11 +99,11 @@ pub(super) struct Tee<L> {
 }
 
 impl<L: Inspector> Inspector for Tee<L> {
-    fn inspect(&mut self, printed: &[u8], shown: &[u8]) {
-        self.inspector.inspect(printed, shown);
-        self.both.lock().expect("nothing panics while it is locked").take(shown);
+    fn inspect(&mut self, printed: &[u8], masked: &[u8]) {
+        self.inspector.inspect(printed, masked);
+        self.both.lock().expect("nothing panics while it is locked").take(masked);
         if let Some(log) = &self.log {
-            log.take(shown);
+            log.take(masked);
         }
     }
 }
@@ -126,14 +126,14 @@ pub(super) async fn pass<L: Inspector>(
             _ = over.changed() => Ok(0),
         };
         let printed = &piece[..read.unwrap_or(0)];
-        let shown = if printed.is_empty() { mask.rest() } else { mask.take(printed) };
-        inspector.lock().expect("nothing panics while it is locked").inspect(printed, &shown);
+        let masked = if printed.is_empty() { mask.rest() } else { mask.take(printed) };
+        inspector.lock().expect("nothing panics while it is locked").inspect(printed, &masked);
         let passed_on = async {
-            if shown.is_empty() {
+            if masked.is_empty() {
                 return true;
             }
             let mut to = to.lock().await;
-            to.write_all(&shown).await.is_ok() && to.flush().await.is_ok()
+            to.write_all(&masked).await.is_ok() && to.flush().await.is_ok()
         };
         goes_on = goes_on
             && tokio::select! {

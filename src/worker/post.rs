@@ -199,14 +199,14 @@ impl Endpoint {
         let problem = tokio::select! {
             biased;
             exchanged = self.exchange(request, &mut reply) => exchanged.err(),
-            problem = self.too_late(&parcel) => Some(problem),
+            problem = self.wait_until_overdue(&parcel) => Some(problem),
         };
         match (reply, problem) {
             (None, Some(problem)) if parcel.take().is_some() => {
                 let proxy =
-                    self.options.proxy.as_ref().map(|it| format!(" through the proxy {it}"));
+                    self.options.proxy.as_ref().map(|proxy| format!(" through the proxy {proxy}"));
                 let (url, proxy) = (&self.url, proxy.unwrap_or_default());
-                Err(LocalFailure::of_endpoint(format!("cannot reach {url}{proxy}: {problem}")))
+                Err(LocalFailure::from_endpoint(format!("cannot reach {url}{proxy}: {problem}")))
             }
             (None, Some(problem)) if !self.options.breaker_statuses.is_empty() => {
                 Ok(PostOutcome::NoResponse(problem))
@@ -267,7 +267,7 @@ impl Endpoint {
     }
 
     /// Waits until the connection or the reply is overdue, and says which.
-    async fn too_late(&self, parcel: &TakeOnceBody) -> String {
+    async fn wait_until_overdue(&self, parcel: &TakeOnceBody) -> String {
         let time_limit = self.connect_timeout();
         if timeout(time_limit, parcel.taken.notified()).await.is_err() {
             return format!("timeout: no connection within {time_limit:?}");

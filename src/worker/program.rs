@@ -44,7 +44,7 @@ enum StartErrorCause {
 
 impl StartError {
     /// Adds the probable cause, if the program's file shows it.
-    pub(super) fn of(program: &OsStr, error: io::Error) -> Self {
+    pub(super) fn new(program: &OsStr, error: io::Error) -> Self {
         let hint = match find(program) {
             Err(found) if found.error.kind() == error.kind() => found.hint,
             Ok(()) if error.kind() == io::ErrorKind::NotFound => StartErrorCause::NoLoader,

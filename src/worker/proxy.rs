@@ -65,7 +65,7 @@ mod tests {
         let encoded = BASE64.encode(b"ann:hid/d@n%");
         assert_eq!(proxy.authorization.clone().unwrap(), format!("Basic {encoded}"));
         assert_eq!(proxy.to_string(), "http://127.0.0.1:3128");
-        let shown = format!("{proxy:?}");
-        assert!(!shown.contains("hid") && !shown.contains(&encoded), "{shown}");
+        let text = format!("{proxy:?}");
+        assert!(!text.contains("hid") && !text.contains(&encoded), "{text}");
     }
 }

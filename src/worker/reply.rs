@@ -73,7 +73,7 @@ impl EndpointReply {
         secrets: &Secrets,
     ) -> PostOutcome {
         match (self.status.as_u16(), self.retry_after(now)) {
-            (200..=299, _) => PostOutcome::AboutJob(Settlement::of_result(self.result())),
+            (200..=299, _) => PostOutcome::AboutJob(Settlement::from_result(self.result())),
             (429 | 503, Some(delay)) => {
                 let why = format!("{}, retry after {} s", self.status_line(), delay.as_secs());
                 PostOutcome::RetryAfter(Settlement::Postpone {
@@ -88,7 +88,9 @@ impl EndpointReply {
                 min_delay: min_delay.unwrap_or_default(),
             },
             (500.., _) => PostOutcome::Unclear(self.error(secrets)),
-            (410 | 422, _) => PostOutcome::AboutJob(Settlement::FailForGood(self.error(secrets))),
+            (410 | 422, _) => {
+                PostOutcome::AboutJob(Settlement::FailPermanently(self.error(secrets)))
+            }
             _ => PostOutcome::AboutJob(Settlement::fail(self.error(secrets))),
         }
     }

@@ -132,7 +132,7 @@ impl ResultScanner {
                     bytes
                 }
                 LineKind::LongLine => {
-                    self.long_line = LongLine::of(rest);
+                    self.long_line = LongLine::from_text(rest);
                     rest.len()
                 }
                 LineKind::Unfinished => {
@@ -192,7 +192,7 @@ impl ScanResult {
 }
 
 impl LongLine {
-    fn of(text: &[u8]) -> Option<Self> {
+    fn from_text(text: &[u8]) -> Option<Self> {
         let first = *text.trim_ascii_start().first()?;
         let mut line = Self { first, last: first, bytes: 0 };
         line.take(text);

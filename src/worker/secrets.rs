@@ -86,8 +86,8 @@ impl Secrets {
     /// Masks a whole text that the cluster stores. Remove its colours first, because they may separate the parts of a secret.
     pub fn masked(&self, text: &str) -> String {
         let mut mask = self.mask_for_storing();
-        let shown = [mask.take(text.as_bytes()), mask.rest()].concat();
-        String::from_utf8_lossy(&shown).into_owned()
+        let masked = [mask.take(text.as_bytes()), mask.rest()].concat();
+        String::from_utf8_lossy(&masked).into_owned()
     }
 
     /// Reads the token's file each time, because a command may print a new token before the worker needs it.
@@ -155,24 +155,24 @@ impl KnownSecrets {
     /// Returns the masked text, and the rest.
     fn mask<'text>(&self, mut text: &'text [u8], is_end: bool) -> (Vec<u8>, &'text [u8]) {
         let candidates = |byte: u8| &self.by_first_byte[usize::from(byte)];
-        let mut shown = Vec::with_capacity(text.len());
+        let mut masked = Vec::with_capacity(text.len());
         while let Some(at) = text.iter().position(|byte| !candidates(*byte).is_empty()) {
-            shown.extend_from_slice(&text[..at]);
+            masked.extend_from_slice(&text[..at]);
             text = &text[at..];
 
             let mut longest = 0;
             for secret in candidates(text[0]) {
                 let found = spelling::beginning(text, secret);
                 if found.may_continue && !is_end {
-                    return (shown, text);
+                    return (masked, text);
                 }
                 longest = longest.max(found.secret_bytes);
             }
-            shown.extend_from_slice(if longest > 0 { MASK } else { &text[..1] });
+            masked.extend_from_slice(if longest > 0 { MASK } else { &text[..1] });
             text = &text[longest.max(1)..];
         }
-        shown.extend_from_slice(text);
-        (shown, &[])
+        masked.extend_from_slice(text);
+        (masked, &[])
     }
 }
 
@@ -205,31 +205,31 @@ impl StreamMasker {
     fn advance(&mut self, piece: &[u8], is_end: bool) -> Vec<u8> {
         let mut text = mem::take(&mut self.secret_start);
         text.extend_from_slice(piece);
-        let mut shown = Vec::new();
+        let mut output = Vec::new();
         if !text.is_empty() {
             let (masked, rest) = self.secrets.current().mask(&text, is_end);
-            shown = masked;
+            output = masked;
             self.secret_start = rest.to_vec();
         }
 
-        let shown = self.urls.take(&shown, is_end);
+        let masked = self.urls.take(&output, is_end);
         if !self.masks_all_tokens {
-            return shown;
+            return masked;
         }
 
         let mut text = mem::take(&mut self.token_start);
-        text.extend(shown);
-        let (mut shown, token_bytes) = without_tokens(&text, is_end);
-        self.token_start = shown.split_off(shown.len() - token_bytes);
-        shown
+        text.extend(masked);
+        let (mut masked, token_bytes) = without_tokens(&text, is_end);
+        self.token_start = masked.split_off(masked.len() - token_bytes);
+        masked
     }
 }
 
 /// Masks all access tokens. Unless the stream ends here, its last word may continue: then this leaves it, and returns its length.
 fn without_tokens(mut text: &[u8], is_end: bool) -> (Vec<u8>, usize) {
-    let mut shown = Vec::with_capacity(text.len());
+    let mut masked = Vec::with_capacity(text.len());
     while let Some(at) = text.iter().position(|byte| *byte == b'q') {
-        shown.extend_from_slice(&text[..at]);
+        masked.extend_from_slice(&text[..at]);
         text = &text[at..];
         let mut skipped = 1;
         let form =
@@ -238,19 +238,19 @@ fn without_tokens(mut text: &[u8], is_end: bool) -> (Vec<u8>, usize) {
             let is_inside = |byte: &&u8| byte.is_ascii_alphanumeric() || b"_-*".contains(byte);
             let length = text.iter().take(TOKEN_BYTES_MAX).take_while(is_inside).count();
             if length == text.len() && !is_end {
-                return ([&shown, text].concat(), length);
+                return ([&masked, text].concat(), length);
             }
             let random = text.get(prefix.len()..prefix.len() + random);
-            if random.is_some_and(|it| it.iter().all(u8::is_ascii_alphanumeric)) {
-                shown.extend([prefix, MASK].concat());
+            if random.is_some_and(|random| random.iter().all(u8::is_ascii_alphanumeric)) {
+                masked.extend([prefix, MASK].concat());
                 (text, skipped) = (&text[length..], 0);
             }
         }
-        shown.extend_from_slice(&text[..skipped]);
+        masked.extend_from_slice(&text[..skipped]);
         text = &text[skipped..];
     }
-    shown.extend_from_slice(text);
-    (shown, 0)
+    masked.extend_from_slice(text);
+    (masked, 0)
 }
 
 #[cfg(test)]
@@ -263,10 +263,14 @@ mod tests {
         let printed = format!("q0_{random}, {file} quiq=q1_{random}_secret\nq0_{random}");
         for length in 1..=printed.len() {
             let mut mask = Secrets::default().mask_for_storing();
-            let mut shown: Vec<u8> =
+            let mut displayed: Vec<u8> =
                 printed.as_bytes().chunks(length).flat_map(|piece| mask.take(piece)).collect();
-            shown.extend(mask.rest());
-            assert_eq!(shown, format!("q0_***, {file} quiq=q1_***\nq0_***").as_bytes(), "{length}");
+            displayed.extend(mask.rest());
+            assert_eq!(
+                displayed,
+                format!("q0_***, {file} quiq=q1_***\nq0_***").as_bytes(),
+                "{length}"
+            );
         }
     }
 
@@ -279,11 +283,11 @@ mod tests {
         let printed = format!("{old}{new} aa{} the key, the end aab", &old[3..]);
         for length in 1..=printed.len() {
             let mut mask = secrets.mask();
-            let mut shown: Vec<u8> =
+            let mut displayed: Vec<u8> =
                 printed.as_bytes().chunks(length).flat_map(|piece| mask.take(piece)).collect();
-            shown.extend(mask.rest());
+            displayed.extend(mask.rest());
             assert_eq!(
-                String::from_utf8(shown).unwrap(),
+                String::from_utf8(displayed).unwrap(),
                 "q0_***q0_*** aa*** ***, the end aab",
                 "{length}"
             );
@@ -299,10 +303,10 @@ mod tests {
     fn assert_masked(secrets: &Secrets, printed: &str, expected: &str) {
         for length in 1..=printed.len() {
             let mut mask = secrets.mask_for_storing();
-            let mut shown: Vec<u8> =
+            let mut displayed: Vec<u8> =
                 printed.as_bytes().chunks(length).flat_map(|piece| mask.take(piece)).collect();
-            shown.extend(mask.rest());
-            assert_eq!(String::from_utf8(shown).unwrap(), expected, "{length}");
+            displayed.extend(mask.rest());
+            assert_eq!(String::from_utf8(displayed).unwrap(), expected, "{length}");
         }
     }
 
@@ -385,7 +389,8 @@ mod tests {
     fn a_line_without_an_end_is_not_held_back() {
         let mut mask = of_environment(&[("API_KEY", "aaaaaaab")]).mask_for_storing();
         let printed = format!("http://host:{}", "a".repeat(100_000));
-        let shown: usize = printed.as_bytes().chunks(100).map(|piece| mask.take(piece).len()).sum();
-        assert_eq!(shown, printed.len() - "aaaaaaa".len());
+        let displayed: usize =
+            printed.as_bytes().chunks(100).map(|piece| mask.take(piece).len()).sum();
+        assert_eq!(displayed, printed.len() - "aaaaaaa".len());
     }
 }

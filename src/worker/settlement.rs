@@ -35,7 +35,7 @@ pub(super) enum Settlement {
     },
     Fail(String, FailureDelays),
     /// Fails the job, even if it has attempts left.
-    FailForGood(String),
+    FailPermanently(String),
     /// Fails the attempt of a workflow, or of a command that was killed.
     FailScript(ScriptFailure),
     /// Restarts a workflow with this state.
@@ -86,7 +86,7 @@ pub(super) struct Diagnostics {
 impl Settlement {
     /// The settlement for a command that has ended. `found` is the result in its stdout. The texts are the ends of its
     /// stdout, of its stderr, and of both together.
-    pub(super) fn of(
+    pub(super) fn new(
         status: ExitStatus,
         found: ScanResult,
         [output, stderr, log]: [&str; 3],
@@ -119,14 +119,14 @@ impl Settlement {
     }
 
     /// Completes a job with the result that was found, or with the reason why there is none.
-    pub(super) fn of_result(result: ScanResult) -> Self {
+    pub(super) fn from_result(result: ScanResult) -> Self {
         Self::Complete { result, remark: Diagnostics::default() }
     }
 
     pub(super) fn name(&self) -> &'static str {
         match self {
             Self::Complete { .. } => "completed",
-            Self::Fail(..) | Self::FailForGood(_) | Self::FailScript(_) => "failed",
+            Self::Fail(..) | Self::FailPermanently(_) | Self::FailScript(_) => "failed",
             Self::Restart(_) => "restarted",
             Self::Release { .. } | Self::Postpone { .. } => "released",
         }
@@ -134,7 +134,7 @@ impl Settlement {
 
     pub(super) fn detail(&self) -> Option<String> {
         match self {
-            Self::Fail(why, _) | Self::FailForGood(why) | Self::Postpone { why, .. } => {
+            Self::Fail(why, _) | Self::FailPermanently(why) | Self::Postpone { why, .. } => {
                 Some(why.clone())
             }
             Self::Complete { result, .. } => {
@@ -161,12 +161,14 @@ impl Settlement {
         match self {
             Self::Complete { result: ScanResult { result: Some(_), .. }, .. } => {
                 let reason = format!("the servers rejected it: {}", error.error);
-                Some(Self::of_result(ScanResult::nothing(reason)))
+                Some(Self::from_result(ScanResult::nothing(reason)))
             }
-            Self::Fail(said, delays) => plainer(said).map(|said| Self::Fail(said, *delays)),
-            Self::FailScript(failure) => plainer(&failure.error)
+            Self::Fail(message, delays) => {
+                ascii_only(message).map(|message| Self::Fail(message, *delays))
+            }
+            Self::FailScript(failure) => ascii_only(&failure.error)
                 .map(|error| Self::FailScript(ScriptFailure { error, ..failure.clone() })),
-            Self::FailForGood(said) => plainer(said).map(Self::FailForGood),
+            Self::FailPermanently(message) => ascii_only(message).map(Self::FailPermanently),
             _ => None,
         }
     }
@@ -227,7 +229,7 @@ impl Settlement {
                 .await
                 .map(|_| None),
             Self::Fail(error, _)
-            | Self::FailForGood(error)
+            | Self::FailPermanently(error)
             | Self::FailScript(ScriptFailure { error, .. }) => {
                 let mut request = FailRequest::new(work_id, token, Some(error.clone()));
                 match self {
@@ -273,9 +275,9 @@ fn milliseconds(delay: Duration) -> Option<u64> {
 }
 
 /// An error with only printable ASCII and line breaks; `None` if it has nothing else.
-fn plainer(said: &str) -> Option<String> {
+fn ascii_only(message: &str) -> Option<String> {
     let plain = |sign: char| if matches!(sign, ' '..='~' | '\n') { sign } else { '?' };
-    Some(said.chars().map(plain).collect()).filter(|plain: &String| plain != said)
+    Some(message.chars().map(plain).collect()).filter(|plain: &String| plain != message)
 }
 
 /// Whether the token doesn't allow the call. A token for `claim` alone can't read a job.
@@ -285,7 +287,7 @@ fn lacks_scope(error: &ClientError) -> bool {
 
 impl Diagnostics {
     /// Only the end of stdout and stderr together.
-    pub(super) fn of_log(log: &str) -> Self {
+    pub(super) fn from_log(log: &str) -> Self {
         Self { log: end_of(log, LOG_BYTES_MAX).to_owned(), ..Self::default() }
     }
 
@@ -305,25 +307,26 @@ impl Diagnostics {
             return Ok(());
         }
         let (work_id, token) = (work.work_id.clone(), work.token);
-        let beat = HeartbeatItem { work_id, token, lease_ms: None, progress: Some(progress) };
+        let item = HeartbeatItem { work_id, token, lease_ms: None, progress: Some(progress) };
         client
-            .heartbeat(&HeartbeatRequest { node_id: None, items: vec![beat], wait_ms: None })
+            .heartbeat(&HeartbeatRequest { node_id: None, items: vec![item], wait_ms: None })
             .await
             .map(drop)
     }
 
     fn as_progress(&self) -> Option<Box<RawValue>> {
         let texts = [("output", &self.output), ("log", &self.log)];
-        let said: BTreeMap<_, _> = texts.into_iter().filter(|(_, text)| !text.is_empty()).collect();
-        if said.is_empty() {
+        let message: BTreeMap<_, _> =
+            texts.into_iter().filter(|(_, text)| !text.is_empty()).collect();
+        if message.is_empty() {
             return None;
         }
-        to_raw_value(&said).ok()
+        to_raw_value(&message).ok()
     }
 }
 
 /// Returns at the time in `by`, which may change meanwhile. Waits forever while `by` has no time.
-pub(super) async fn last_moment(mut by: tokio::sync::watch::Receiver<Option<Instant>>) {
+pub(super) async fn wait_for_deadline(mut by: tokio::sync::watch::Receiver<Option<Instant>>) {
     loop {
         let at = *by.borrow_and_update();
         let comes = async {
@@ -349,7 +352,11 @@ mod tests {
     use super::*;
 
     fn ended(code: i32, output: &str, stderr: &str) -> Settlement {
-        Settlement::of(ExitStatus::from_raw(code << 8), ScanResult::default(), [output, stderr, ""])
+        Settlement::new(
+            ExitStatus::from_raw(code << 8),
+            ScanResult::default(),
+            [output, stderr, ""],
+        )
     }
 
     #[test]
@@ -367,7 +374,7 @@ mod tests {
     fn what_a_server_refuses_is_left_out_and_the_rest_is_reported() {
         let refused = |code| ClientError::Api(Box::new(ApiError::new(code, "It is too deep.")));
         let result = to_raw_value(&1).ok();
-        let complete = Settlement::of_result(ScanResult { result, problem: None });
+        let complete = Settlement::from_result(ScanResult { result, problem: None });
         let rest = complete.without(&refused(Code::InvalidJson)).unwrap();
         assert!(rest.detail().unwrap().ends_with("It is too deep."));
         assert!(matches!(

@@ -35,7 +35,7 @@ pub(super) struct StdioTasks {
 }
 
 impl StdioTasks {
-    pub(super) fn of(
+    pub(super) fn new(
         child: &mut Child,
         payload: Box<RawValue>,
         outputs: &SharedStdoutStderr,
@@ -76,9 +76,9 @@ impl StdioTasks {
     pub(super) async fn end(self) -> (ScanResult, String, String) {
         let Self { feed, stdout, stderr, .. } = self;
         feed.abort();
-        let printed = stdout.taken(|it| (it.inspector.found(), it.inspector.tail.end()));
+        let printed = stdout.taken(|tee| (tee.inspector.found(), tee.inspector.tail.end()));
         let ((found, output), stderr) =
-            tokio::join!(printed, stderr.taken(|it| it.inspector.end()));
+            tokio::join!(printed, stderr.taken(|tee| tee.inspector.end()));
         (found, output, stderr)
     }
 }

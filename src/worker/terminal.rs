@@ -180,7 +180,7 @@ impl OutputTail {
 }
 
 /// A text as a terminal shows it, without colours and other control characters.
-pub fn as_shown(text: &str) -> String {
+pub fn strip_control_characters(text: &str) -> String {
     let mut screen = OutputTail::new(usize::MAX);
     screen.take(text.as_bytes());
     screen.text()
@@ -251,7 +251,8 @@ impl PlainText {
 
     /// Returns what is new in the unfinished line, up to its last complete character.
     pub fn flush(&mut self) -> String {
-        let incomplete = self.line.bytes.utf8_chunks().last().map_or(0, |it| it.invalid().len());
+        let incomplete =
+            self.line.bytes.utf8_chunks().last().map_or(0, |utf8_chunk| utf8_chunk.invalid().len());
         let (length, mut text) = (self.line.bytes.len() - incomplete, String::new());
         self.pass(length, &mut text);
         self.passed = self.line.bytes[..length].to_vec();
@@ -290,14 +291,15 @@ mod tests {
             (long.as_bytes().chunks(70_001).collect(), &long),
         ] {
             let mut filter = PlainText::default();
-            let text: String = pieces.iter().map(|it| filter.take(it) + &filter.flush()).collect();
+            let text: String =
+                pieces.iter().map(|piece| filter.take(piece) + &filter.flush()).collect();
             assert_eq!(text + &filter.end(), expected);
         }
     }
 
     #[test]
     fn output_is_as_a_terminal_shows_it() {
-        for (printed, shown) in [
+        for (printed, text) in [
             ("1%\r50%\r99%", "99%"),
             ("100 left\r9 left\r", "9 left"),
             ("one\r\ntwo\r\n", "one\ntwo\n"),
@@ -310,10 +312,10 @@ mod tests {
             ("a 1%\n\rb 1%\x1b[A\ra 2%\n\rb 2%\x1b[A\ra 3%", "a 3%\nb 2%"),
             ("bell\x07 and\ttab", "bell and\ttab"),
         ] {
-            assert_eq!(as_shown(printed), shown, "{printed:?}");
+            assert_eq!(strip_control_characters(printed), text, "{printed:?}");
             let mut slow = OutputTail::new(1000);
             printed.as_bytes().chunks(1).for_each(|byte| slow.take(byte));
-            assert_eq!(slow.text(), shown, "{printed:?} byte by byte");
+            assert_eq!(slow.text(), text, "{printed:?} byte by byte");
         }
     }
 

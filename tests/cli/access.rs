@@ -52,8 +52,8 @@ fn a_token_is_made_used_and_revoked() {
     let create = ["token", "create", "mailer", "--scope", "work", "--expires", "90d"];
     let secret = user.queue(&create).with_code(0);
     assert!(secret.starts_with("q0_") && secret.lines().count() == 1, "{secret}");
-    let said = user.queue(&create).stderr(4);
-    assert!(said.contains("already an access token mailer"), "{said}");
+    let message = user.queue(&create).stderr(4);
+    assert!(message.contains("already an access token mailer"), "{message}");
     assert_eq!(user.queue(&["token", "list"]).with_code(0), "mailer");
     let table = user.queue(&["token", "list", "-o", "table"]).with_code(0);
     assert!(table.contains("work") && table.contains("(in 89 d 23 h)"), "{table}");
@@ -69,8 +69,8 @@ fn a_token_is_made_used_and_revoked() {
     assert_eq!(user.queue(&["token", "revoke", "mailer"]).with_code(0), "deleted");
     assert!(with_token(&["add"]).stderr(6).contains("revoked"));
     user.queue(&["token", "revoke", "mailer"]).stderr(3);
-    let said = user.queue(&["token", "crate", "x"]).stderr(2);
-    assert!(said.contains("create"), "{said}");
+    let message = user.queue(&["token", "crate", "x"]).stderr(2);
+    assert!(message.contains("create"), "{message}");
     user.queue(&["add"]).with_code(0);
 
     // Neither the log nor any file of the server has the secret.

@@ -75,12 +75,13 @@ fn a_backup_becomes_a_file_and_says_so() {
     let server = served(&user);
     let file = user.path("whole.backup");
     let name = file.display().to_string();
-    let said = user.queue(&["backup", &name, "-o", "json", "--addr", &server.address]).with_code(0);
-    let said: Value = serde_json::from_str(&said).unwrap();
+    let message =
+        user.queue(&["backup", &name, "-o", "json", "--addr", &server.address]).with_code(0);
+    let response: Value = serde_json::from_str(&message).unwrap();
     let bytes = fs::read(&file).unwrap();
     let expected =
         json!({"status": "written", "file": name, "bytes": bytes.len(), "jobs": 200, "rev": 200});
-    assert_eq!(said, expected);
+    assert_eq!(response, expected);
     assert!(bytes.starts_with(b"QUEUEBAK") && bytes.ends_with(b"BAKENDOK"));
     assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o077, 0, "for its owner alone");
     assert_eq!(partials(&user), 0);

@@ -13,8 +13,8 @@ fn bench_measures_voters_of_its_own_and_leaves_nothing_behind() {
     let user = User::new();
     let words =
         ["bench", "--spawn", "3", "--duration", "1s", "--producers", "4", "--consumers", "4"];
-    let said = user.queue(&[&words[..], &["-o", "json"]].concat()).with_code(0);
-    let measured: Value = serde_json::from_str(&said).unwrap();
+    let message = user.queue(&[&words[..], &["-o", "json"]].concat()).with_code(0);
+    let measured: Value = serde_json::from_str(&message).unwrap();
     assert!(measured["added"].as_u64() > Some(0), "{measured}");
     assert_eq!(measured["added"], measured["completed"], "{measured}");
     assert_eq!(measured["latency_us"]["add_to_claimed"]["count"], measured["completed"]);

@@ -128,7 +128,7 @@ fn the_output_of_a_command_is_followed_while_it_runs() {
     let follower = user.command(&["logs", "a", "-f"]).spawn().unwrap();
     // What came through two pipes may have changed places.
     let has_both =
-        |text: &str| ["one", "two"].iter().all(|line| text.lines().any(|it| it == *line));
+        |text: &str| ["one", "two"].iter().all(|line| text.lines().any(|text| text == *line));
     let is_there = || has_both(&user.queue(&["logs", "a"]).stdout);
     assert!(until(TIMEOUT, is_there), "it is in the job while the command runs");
     user.write("seen", "");

@@ -97,8 +97,8 @@ fn a_bad_row_is_found_before_anything_is_added() {
         (json!({"tags": tags}), "15"),
     ] {
         user.write("items", &format!("{good}{row}"));
-        let said = run(&user, "add --file items --batch b").stderr(1);
-        assert!(said.contains("line 1002") && said.contains(error), "{said}");
+        let message = run(&user, "add --file items --batch b").stderr(1);
+        assert!(message.contains("line 1002") && message.contains(error), "{message}");
     }
     assert!(run(&user, "add --file items --wait").stderr(2).contains("--batch"));
     assert!(run(&user, "add --batch b --payload 1").stderr(2).contains("--file"));
@@ -135,7 +135,9 @@ fn an_interrupted_batch_continues_from_a_pipe_and_lists_all_its_rows() {
         assert_eq!(json_of(&user, &format!("get {id}"))["payload"], index);
     }
     let mut files = fs::read_dir(user.home.path()).unwrap();
-    assert!(!files.any(|it| it.unwrap().file_name().to_string_lossy().starts_with("quorate")));
+    assert!(
+        !files.any(|entry| entry.unwrap().file_name().to_string_lossy().starts_with("quorate"))
+    );
 }
 
 #[test]
@@ -352,8 +354,10 @@ fn a_result_that_is_gone_is_not_shown_as_null() {
     let server = Server::spawn(&user, port, &words.split(' ').collect::<Vec<_>>());
     let says = |line: &str, code, text: &str| {
         let ask = || run(&user, &format!("{line} --addr {}", server.address));
-        let holds =
-            || Some(ask()).is_some_and(|it| it.code == Some(code) && it.stderr.contains(text));
+        let holds = || {
+            Some(ask())
+                .is_some_and(|output| output.code == Some(code) && output.stderr.contains(text))
+        };
         assert!(until(TIMEOUT, holds), "{:?}", ask().stderr);
     };
     says("children b -o jsonl", 1, "memory_max_bytes");

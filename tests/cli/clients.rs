@@ -184,14 +184,14 @@ fn a_node_without_a_leader_is_passed_over_for_one_that_knows() {
     let words = ["serve", "--listen", &listen, "--data-dir", &data_dir, "--node-id", "n2"];
     let expects = ["--bootstrap-expect", "2", "--join", &nobody];
     let alone = Server::spawn(&user, port, &[&words[..], &expects].concat());
-    let asked = ["status", "--addr", &alone.address];
-    let mut said = String::new();
+    let requested = ["status", "--addr", &alone.address];
+    let mut message = String::new();
     assert!(until(TIMEOUT, || {
-        let status = user.queue(&asked);
-        said = status.stdout;
+        let status = user.queue(&requested);
+        message = status.stdout;
         status.code == Some(0)
     }));
-    assert!(said.contains("leader nobody"), "{said}");
+    assert!(message.contains("leader nobody"), "{message}");
     user.queue(&["leader", "--addr", &alone.address]).with_code(5);
     let both = format!("{},{}", alone.address, server.address);
     assert_eq!(user.queue(&["leader", "--addr", &both]).with_code(0), "n1");

@@ -141,11 +141,11 @@ fn a_worker_whose_only_token_is_revoked_ends() {
     closed.job_when("short", &["completed"]);
     closed.job_when("long", &["running"]);
     closed.revoke("claims");
-    let said = finish(process.child.take().unwrap());
-    let last = said.stderr.lines().last().unwrap();
+    let output = finish(process.child.take().unwrap());
+    let last = output.stderr.lines().last().unwrap();
     assert!(
-        said.code == Some(6) && last.contains("revoked") && last.contains("This worker ends"),
-        "{said:?}"
+        output.code == Some(6) && last.contains("revoked") && last.contains("This worker ends"),
+        "{output:?}"
     );
 }
 
@@ -162,16 +162,16 @@ fn no_command_shows_a_token_or_key() {
     let failed = closed.job_when("error", &["failed"]).to_string();
     assert!(failed.contains("_***") && !failed.contains(secret), "{failed}");
     assert_eq!(closed.job_when("result", &["completed"])["result"], token);
-    let said = process.terminate();
-    assert!(!said.stdout.contains(secret) && !said.stderr.contains(secret), "{said:?}");
+    let output = process.terminate();
+    assert!(!output.stdout.contains(secret) && !output.stderr.contains(secret), "{output:?}");
 
     let key_file = closed.operator.path("cluster.key").display().to_string();
     let content = fs::read_to_string(&key_file).unwrap();
     let key = content.lines().last().unwrap();
     let hides = |user: &User, words: &[&str], secret: &str| {
-        let said = user.queue(words);
-        assert!(!format!("{said:?}").contains(secret), "{words:?}: {said:?}");
-        assert!(said.code != Some(0) || words.contains(&"--help"), "{words:?}: {said:?}");
+        let output = user.queue(words);
+        assert!(!format!("{output:?}").contains(secret), "{words:?}: {output:?}");
+        assert!(output.code != Some(0) || words.contains(&"--help"), "{words:?}: {output:?}");
     };
     user.set("QUEUE_ACCESS_TOKEN", "");
     for (given, secret) in [(token, secret), (key, key), (&content, key)] {
@@ -233,13 +233,13 @@ fn the_key_of_the_service_is_used_for_its_own_cluster_only() {
         &format!("cluster_key_file = \"{}\"", own.operator.path("cluster.key").display()),
     );
     for (address, file) in [(&own.address(), "own.backup"), (&open.address, "open.backup")] {
-        let (code, said) = on_server(&["backup", "--stale", file, "--addr", address]).unwrap();
-        assert_eq!(code, 0, "{said}");
+        let (code, message) = on_server(&["backup", "--stale", file, "--addr", address]).unwrap();
+        assert_eq!(code, 0, "{message}");
     }
     let ca = user.write("ca.pem", &other.operator.queue(&["ca"]).with_code(0));
     let https = other.address().replace("http:", "https:");
-    let (code, said) = on_server(&["status", "--addr", &https, "--ca-file", &ca]).unwrap();
-    assert!(code == 6 && said.contains("requires an access token"), "it got none: {said}");
+    let (code, message) = on_server(&["status", "--addr", &https, "--ca-file", &ca]).unwrap();
+    assert!(code == 6 && message.contains("requires an access token"), "it got none: {message}");
 }
 
 #[test]
@@ -264,8 +264,11 @@ fn messages_about_a_closed_server_show_https() {
     let log = || server.log(&closed.operator);
     assert!(until(TIMEOUT, || log().contains(&greeting)), "{}", log());
     let nobody = format!("127.0.0.1:{}", two_ports());
-    let said = user.queue(&["count", "--addr", &nobody, "--timeout", "200ms"]).stderr(5);
-    assert!(said.contains(&format!("https://{nobody}")) && !said.contains("http://"), "{said}");
+    let message = user.queue(&["count", "--addr", &nobody, "--timeout", "200ms"]).stderr(5);
+    assert!(
+        message.contains(&format!("https://{nobody}")) && !message.contains("http://"),
+        "{message}"
+    );
 }
 
 #[test]
@@ -279,15 +282,15 @@ fn a_broken_stream_of_a_closed_server_shows_https() {
     let mut events = reader.command(&["events"]);
     events.stdout(log.try_clone().unwrap()).stderr(log);
     let _events = WorkerProcess { child: Some(events.spawn().unwrap()) };
-    let said = || fs::read_to_string(reader.path("log")).unwrap();
+    let describe = || fs::read_to_string(reader.path("log")).unwrap();
     let is_listening = || {
         user.queue(&["add", "mail"]).with_code(0);
-        !said().is_empty()
+        !describe().is_empty()
     };
-    assert!(until(TIMEOUT, is_listening), "{}", said());
+    assert!(until(TIMEOUT, is_listening), "{}", describe());
     // Kills the server, so that it can't end the stream.
     drop(closed.server.take());
-    assert!(until(TIMEOUT, || said().contains("broke off")), "{}", said());
-    assert!(!said().contains("http://"), "{}", said());
+    assert!(until(TIMEOUT, || describe().contains("broke off")), "{}", describe());
+    assert!(!describe().contains("http://"), "{}", describe());
     closed.restart();
 }

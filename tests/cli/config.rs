@@ -57,9 +57,9 @@ fn the_same_file_serves_every_node_and_node_id_picks() {
     let text = "voters: [n1, n2]\nnodes:\n  n1: {host: 127.0.0.1, port: 22001}\n  n2: {host: 127.0.0.1, port: 22003}\n";
     let file = user.write("cluster.yaml", text);
     for (node, listen) in [("n1", "127.0.0.1:22001"), ("n2", "127.0.0.1:22003")] {
-        let shown = printed(&user, &["--config", &file, "--node-id", node]);
+        let displayed = printed(&user, &["--config", &file, "--node-id", node]);
         let origin = format!("{file}: nodes.{node}.port");
-        assert_eq!(setting(&shown, "listen"), (listen.to_owned(), origin));
+        assert_eq!(setting(&displayed, "listen"), (listen.to_owned(), origin));
     }
     let stderr = refusal(&user, &["--config", &file, "--node-id", "n3"]);
     assert!(stderr.contains("n3"), "{stderr}");
@@ -76,13 +76,13 @@ fn every_setting_has_its_variable() {
     user.set("QUEUE_NODE_ID", "mine");
     user.set("QUEUE_LISTEN", "22005");
     user.set("QUEUE_DRAIN_MS", "7s");
-    let shown = printed(&user, &[]);
+    let displayed = printed(&user, &[]);
     for (key, value, variable) in [
         ("node_id", "mine", "QUEUE_NODE_ID"),
         ("listen", "127.0.0.1:22005", "QUEUE_LISTEN"),
         ("drain_ms", "7000", "QUEUE_DRAIN_MS"),
     ] {
-        assert_eq!(setting(&shown, key), (value.to_owned(), variable.to_owned()));
+        assert_eq!(setting(&displayed, key), (value.to_owned(), variable.to_owned()));
     }
 }
 
@@ -94,10 +94,13 @@ fn the_seeds_variables_are_honoured_below_ours() {
     for (name, value) in [("P2P_NODE_ID", "old"), ("P2P_PORT", "22007"), ("P2P_DATA_DIR", &data)] {
         user.set(name, value);
     }
-    let shown = printed(&user, &[]);
-    assert_eq!(setting(&shown, "node_id"), ("old".to_owned(), "P2P_NODE_ID".to_owned()));
-    assert_eq!(setting(&shown, "listen"), ("127.0.0.1:22007".to_owned(), "P2P_PORT".to_owned()));
-    assert_eq!(setting(&shown, "data_dir"), (data, "P2P_DATA_DIR".to_owned()));
+    let displayed = printed(&user, &[]);
+    assert_eq!(setting(&displayed, "node_id"), ("old".to_owned(), "P2P_NODE_ID".to_owned()));
+    assert_eq!(
+        setting(&displayed, "listen"),
+        ("127.0.0.1:22007".to_owned(), "P2P_PORT".to_owned())
+    );
+    assert_eq!(setting(&displayed, "data_dir"), (data, "P2P_DATA_DIR".to_owned()));
     user.set("QUEUE_NODE_ID", "new");
     assert_eq!(setting(&printed(&user, &[]), "node_id").0, "new");
 }
@@ -108,14 +111,14 @@ fn print_config_shows_every_setting_and_where_it_came_from() {
     let mut user = User::new();
     user.set("QUEUE_TIMING", "wide");
     let file = user.write("c.toml", "drain_ms = 3000\n");
-    let shown = printed(&user, &["--config", &file, "--hold-ms", "1s"]);
+    let displayed = printed(&user, &["--config", &file, "--hold-ms", "1s"]);
     for known in settings(Audience::Server) {
-        assert!(shown.iter().any(|(key, ..)| key == known.key), "{}", known.key);
+        assert!(displayed.iter().any(|(key, ..)| key == known.key), "{}", known.key);
     }
-    assert_eq!(setting(&shown, "hold_ms").1, "flag");
-    assert_eq!(setting(&shown, "timing").1, "QUEUE_TIMING");
-    assert_eq!(setting(&shown, "drain_ms").1, format!("{file}: drain_ms"));
-    assert_eq!(setting(&shown, "max_connections").1, "default");
+    assert_eq!(setting(&displayed, "hold_ms").1, "flag");
+    assert_eq!(setting(&displayed, "timing").1, "QUEUE_TIMING");
+    assert_eq!(setting(&displayed, "drain_ms").1, format!("{file}: drain_ms"));
+    assert_eq!(setting(&displayed, "max_connections").1, "default");
     let table = user.queue(&["serve", "--print-config", "-o", "table"]).with_code(0);
     assert!(table.contains("hold_ms") && table.contains("default"), "{table}");
 }

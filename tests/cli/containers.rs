@@ -15,8 +15,8 @@ fn status(port: u16, path: &str, headers: &str) -> u16 {
     let mut response = String::new();
     if let Ok(mut stream) = TcpStream::connect(("127.0.0.1", port)) {
         let request = format!("GET {path} HTTP/1.1\r\n{headers}Connection: close\r\n\r\n");
-        let asked = stream.write_all(request.as_bytes());
-        drop(asked.and_then(|()| stream.read_to_string(&mut response)));
+        let requested = stream.write_all(request.as_bytes());
+        drop(requested.and_then(|()| stream.read_to_string(&mut response)));
     }
     response.split(' ').nth(1).and_then(|status| status.parse().ok()).unwrap_or(0)
 }

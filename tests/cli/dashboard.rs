@@ -41,14 +41,14 @@ impl DashboardFixture {
         assert!(until(TIMEOUT, || user.queue(&["leader"]).code == Some(0)));
         let token = user.queue(&["token", "create", "reader", "--scope", scope]).with_code(0);
         let token = user.write("token", &token);
-        Self::of(user, server, &["--access-token-file", &token])
+        Self::build(user, server, &["--access-token-file", &token])
     }
 
-    fn of(user: User, server: Server, flags: &[&str]) -> Self {
-        let mut shown =
+    fn build(user: User, server: Server, flags: &[&str]) -> Self {
+        let mut dashboard =
             Self { user, _server: server, dashboard: None, port: 0, key: String::new() };
-        shown.start(flags);
-        shown
+        dashboard.start(flags);
+        dashboard
     }
 
     /// Starts the dashboard, in place of one that runs.
@@ -58,8 +58,8 @@ impl DashboardFixture {
         let mut dashboard = self.user.command(&words).spawn().unwrap();
         let mut line = String::new();
         BufReader::new(dashboard.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
-        let said: Value = serde_json::from_str(&line).unwrap();
-        let url = said["url"].as_str().unwrap().strip_prefix("http://127.0.0.1:").unwrap();
+        let response: Value = serde_json::from_str(&line).unwrap();
+        let url = response["url"].as_str().unwrap().strip_prefix("http://127.0.0.1:").unwrap();
         let (port, key) = url.split_once("/?key=").unwrap();
         (self.port, self.key) = (port.parse().unwrap(), key.to_owned());
         self.dashboard = Some(dashboard);
@@ -118,34 +118,37 @@ impl Drop for DashboardFixture {
 // Claim: a browser that opens the printed address sees the page and its data, without a token of its own.
 #[test]
 fn a_browser_needs_only_the_printed_address() {
-    let mut shown = DashboardFixture::new();
-    let host = format!("localhost:{}", shown.port);
-    let page = shown.ask(&format!("GET /?key={}", shown.key), &host, "");
+    let mut dashboard_fixture = DashboardFixture::new();
+    let host = format!("localhost:{}", dashboard_fixture.port);
+    let page = dashboard_fixture.ask(&format!("GET /?key={}", dashboard_fixture.key), &host, "");
     assert!(!page.contains("set-cookie"), "other ports would get it: {page}");
     assert!(page.starts_with("HTTP/1.1 200 ") && page.contains("<title>Quorate</title>"), "{page}");
     assert!(page.contains("\r\ncontent-security-policy: default-src 'none'"), "{page}");
-    assert!(shown.get("/status").contains("\"leader_id\""));
-    assert!(shown.get("/work/get/none").starts_with("HTTP/1.1 404 "));
+    assert!(dashboard_fixture.get("/status").contains("\"leader_id\""));
+    assert!(dashboard_fixture.get("/work/get/none").starts_with("HTTP/1.1 404 "));
 
-    let mut events =
-        BufReader::new(shown.open("GET /events?types=job_added", &host, &shown.key_header()));
+    let mut events = BufReader::new(dashboard_fixture.open(
+        "GET /events?types=job_added",
+        &host,
+        &dashboard_fixture.key_header(),
+    ));
     let mut line = String::new();
     while line != "\r\n" {
         line.clear();
         events.read_line(&mut line).unwrap();
     }
-    shown.user.queue(&["add", "--id", "seen"]).with_code(0);
+    dashboard_fixture.user.queue(&["add", "--id", "seen"]).with_code(0);
     let mut lines = events.lines().map_while(Result::ok);
     assert!(lines.any(|line| line.starts_with("data: ") && line.contains("\"seen\"")));
 
-    shown.user.queue(&["token", "revoke", "reader"]).with_code(0);
-    let refused = shown.get("/status");
+    dashboard_fixture.user.queue(&["token", "revoke", "reader"]).with_code(0);
+    let refused = dashboard_fixture.get("/status");
     assert!(
         refused.starts_with("HTTP/1.1 403 ") && refused.contains("start it again"),
         "{refused}"
     );
 
-    let dashboard = shown.dashboard.take().unwrap();
+    let dashboard = dashboard_fixture.dashboard.take().unwrap();
     signal(&dashboard, Signal::INT);
     finish(dashboard).with_code(130);
 }
@@ -154,12 +157,12 @@ fn a_browser_needs_only_the_printed_address() {
 #[test]
 #[ignore = "slow"]
 fn the_dashboard_is_for_its_user_alone() {
-    let shown = DashboardFixture::with("admin");
-    let (own, key) = (format!("127.0.0.1:{}", shown.port), shown.key_header());
-    let wrong = key.replace(&shown.key, &"0".repeat(32));
+    let dashboard = DashboardFixture::with("admin");
+    let (own, key) = (format!("127.0.0.1:{}", dashboard.port), dashboard.key_header());
+    let wrong = key.replace(&dashboard.key, &"0".repeat(32));
     let (tunnel, no_port) = ("localhost:9999".to_owned(), "[::1]".to_owned());
     let disguised = "localhost:1.evil.example".to_owned();
-    let rebound = format!("evil.example:{}", shown.port);
+    let rebound = format!("evil.example:{}", dashboard.port);
     for (first, host, headers, status) in [
         ("GET /status", &own, "", "403"),
         ("GET /status", &own, &wrong[..], "403"),
@@ -178,27 +181,27 @@ fn the_dashboard_is_for_its_user_alone() {
         // Without an answer to this, pages of other origins can't send the header.
         ("OPTIONS /work/add", &own, "", "405"),
     ] {
-        let response = shown.ask(first, host, headers);
+        let response = dashboard.ask(first, host, headers);
         assert!(response.starts_with(&format!("HTTP/1.1 {status} ")), "{first} {host}: {response}");
     }
-    assert_eq!(shown.user.queue(&["count"]).with_code(0), "0");
+    assert_eq!(dashboard.user.queue(&["count"]).with_code(0), "0");
 }
 
 #[test]
 #[ignore = "slow"]
 fn the_page_changes_what_its_token_allows() {
-    let shown = DashboardFixture::with("manage,add,read");
+    let dashboard = DashboardFixture::with("manage,add,read");
     let too_long = "x".repeat((8 << 20) + 1);
-    for (first, body, status, said) in [
+    for (first, body, status, message) in [
         ("POST /work/add", r#"{"work_id":"j"}"#, 201, r#""work_id":"j""#),
         ("PUT /queues/q", r#"{"max_jobs":37}"#, 201, r#""max_jobs":37"#),
         ("DELETE /queues/q", "", 200, "deleted"),
         ("POST /work/claim", r#"{"node_id":"w"}"#, 403, "requires an access token for"),
         ("POST /work/add", &too_long, 400, "at most 8 MiB"),
     ] {
-        let response = shown.send(first, body);
+        let response = dashboard.send(first, body);
         assert!(
-            response.starts_with(&format!("HTTP/1.1 {status} ")) && response.contains(said),
+            response.starts_with(&format!("HTTP/1.1 {status} ")) && response.contains(message),
             "{first}: {response}"
         );
     }
@@ -230,12 +233,12 @@ fn a_write_that_may_have_arrived_is_not_repeated() {
     let (port, other) = (first.port, second.address.clone());
     let both = format!("{},{other}", first.address);
     user.queue(&["add", "--id", "mark", "--addr", &first.address]).with_code(0);
-    let mut shown = DashboardFixture::of(user, second, &["--addr", &both]);
+    let mut dashboard = DashboardFixture::build(user, second, &["--addr", &both]);
     // A dashboard stays with the second server if the first was slow to answer at its start.
     let is_at_first = || {
-        let has_mark = shown.get("/work/get/mark").starts_with("HTTP/1.1 200 ");
+        let has_mark = dashboard.get("/work/get/mark").starts_with("HTTP/1.1 200 ");
         if !has_mark {
-            shown.start(&["--addr", &both]);
+            dashboard.start(&["--addr", &both]);
         }
         has_mark
     };
@@ -243,16 +246,16 @@ fn a_write_that_may_have_arrived_is_not_repeated() {
     drop(first);
     let listener = TcpListener::bind(("127.0.0.1", port)).unwrap();
     listener.set_nonblocking(true).unwrap();
-    let count = || shown.user.queue(&["count", "--addr", &other]).with_code(0);
+    let count = || dashboard.user.queue(&["count", "--addr", &other]).with_code(0);
 
-    let headers = format!("{}Accept-Encoding: gzip\r\n", shown.key_header());
-    let mut page = shown.open(
-        &format!("GET /?key={}", shown.key),
-        &format!("localhost:{}", shown.port),
+    let headers = format!("{}Accept-Encoding: gzip\r\n", dashboard.key_header());
+    let mut page = dashboard.open(
+        &format!("GET /?key={}", dashboard.key),
+        &format!("localhost:{}", dashboard.port),
         &headers,
     );
     let (mut stream, head) = next_request(&listener);
-    assert!(head.contains("accept-encoding: gzip") && !head.contains(&shown.key), "{head}");
+    assert!(head.contains("accept-encoding: gzip") && !head.contains(&dashboard.key), "{head}");
     stream
         .write_all(
             b"HTTP/1.1 200 OK\r\ncontent-encoding: gzip\r\ncontent-length: 2\r\n\r\n\x1f\x8b",
@@ -268,7 +271,7 @@ fn a_write_that_may_have_arrived_is_not_repeated() {
     let response = std::thread::scope(|scope| {
         // The write comes over the same connection.
         scope.spawn(move || stream.read(&mut [0]).unwrap());
-        shown.send("POST /work/add", "{}")
+        dashboard.send("POST /work/add", "{}")
     });
     assert!(
         response.starts_with("HTTP/1.1 504 ") && response.contains("outcome_unknown"),
@@ -276,7 +279,7 @@ fn a_write_that_may_have_arrived_is_not_repeated() {
     );
     assert_eq!(count(), "0");
     assert!(
-        shown.send("POST /work/add", "{}").starts_with("HTTP/1.1 201 "),
+        dashboard.send("POST /work/add", "{}").starts_with("HTTP/1.1 201 "),
         "the next write goes elsewhere"
     );
 }
@@ -284,24 +287,24 @@ fn a_write_that_may_have_arrived_is_not_repeated() {
 #[test]
 #[ignore = "slow"]
 fn a_dashboard_that_would_show_nothing_is_refused_at_once() {
-    let shown = DashboardFixture::new();
-    let token = shown.user.write("wrong", "fedcba9876543210");
-    shown.user.queue(&["dashboard", "--access-token-file", &token]).stderr(6);
-    let port = shown.port.to_string();
-    let stderr = shown.user.queue(&["dashboard", "--port", &port]).stderr(2);
+    let dashboard = DashboardFixture::new();
+    let token = dashboard.user.write("wrong", "fedcba9876543210");
+    dashboard.user.queue(&["dashboard", "--access-token-file", &token]).stderr(6);
+    let port = dashboard.port.to_string();
+    let stderr = dashboard.user.queue(&["dashboard", "--port", &port]).stderr(2);
     assert!(stderr.contains(&format!("cannot listen on port {port}")), "{stderr}");
-    shown.user.queue(&["dashboard", "--addr", "http://127.0.0.1:9"]).stderr(5);
+    dashboard.user.queue(&["dashboard", "--addr", "http://127.0.0.1:9"]).stderr(5);
 }
 
 // Situation: other users open connections and say nothing. Claim: they take a bounded number of places, and give them back.
 #[test]
 #[ignore = "slow"]
 fn silent_connections_are_bounded() {
-    let shown = DashboardFixture::new();
-    let connect = |_| TcpStream::connect(("127.0.0.1", shown.port)).unwrap();
+    let dashboard = DashboardFixture::new();
+    let connect = |_| TcpStream::connect(("127.0.0.1", dashboard.port)).unwrap();
     let silent: Vec<TcpStream> = (0..64).map(connect).collect();
-    let host = format!("localhost:{}", shown.port);
-    let mut waiting = shown.open("GET /status", &host, &shown.key_header());
+    let host = format!("localhost:{}", dashboard.port);
+    let mut waiting = dashboard.open("GET /status", &host, &dashboard.key_header());
     waiting.set_read_timeout(Some(Duration::from_millis(300))).unwrap();
     assert!(waiting.read(&mut [0]).is_err(), "no place is free");
     drop(silent);

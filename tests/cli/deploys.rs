@@ -145,14 +145,14 @@ fn a_step_whose_program_was_missing_is_not_interrupted() {
 fn a_new_step_waits_until_a_parallel_branch_has_replayed() {
     let (user, server, _worker) = start("step a & step b; wait; queue sleep nap 1h");
     until_shown(&user, "nap: sleeping");
-    let asked = requests(&server, "POST", "/work/proceed");
+    let requested = requests(&server, "POST", "/work/proceed");
     // The gate is a running step, which keeps the held step from stopping the job.
     let script = "queue changed gate
         { queue step gate -- sh -c 'touch begun; until [ -e open ]; do sleep 0.02; done'; step b; } &
         until [ -e begun ]; do sleep 0.02; done
         step a; step c; wait";
     deploy_during_sleep(&user, script);
-    assert!(until(TIMEOUT, || requests(&server, "POST", "/work/proceed") >= asked + 2));
+    assert!(until(TIMEOUT, || requests(&server, "POST", "/work/proceed") >= requested + 2));
     assert_eq!(read(&user, "ran").len(), 2);
 
     user.write("open", "");
@@ -182,9 +182,9 @@ fn a_job_is_not_stopped_while_it_has_an_unsaved_outcome() {
     job_when(&user, "scheduled");
     worker_before.terminate().with_code(0);
     let _worker = worker(&user, &["--addr", &short_proxy(&user, &server)], ". ./script");
-    let asked = requests(&server, "POST", "/work/proceed");
+    let requested = requests(&server, "POST", "/work/proceed");
     deploy_during_sleep(&user, "queue changed A; step A");
-    assert!(until(TIMEOUT, || requests(&server, "POST", "/work/proceed") >= asked + 3));
+    assert!(until(TIMEOUT, || requests(&server, "POST", "/work/proceed") >= requested + 3));
     job_when(&user, "running");
 
     fs::remove_file(user.path("short")).unwrap();

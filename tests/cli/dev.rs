@@ -25,13 +25,13 @@ fn start(user: &User, port: &str) -> (Child, Value) {
     let mut dev = user.command(&words).spawn().unwrap();
     let mut line = String::new();
     BufReader::new(dev.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
-    let said = serde_json::from_str(&line);
-    assert!(said.is_ok(), "{line}{:?}", finish(dev));
-    (dev, said.unwrap())
+    let response = serde_json::from_str(&line);
+    assert!(response.is_ok(), "{line}{:?}", finish(dev));
+    (dev, response.unwrap())
 }
 
-fn ids(said: &Value) -> Vec<String> {
-    let nodes = said["nodes"].as_array().unwrap().iter();
+fn ids(response: &Value) -> Vec<String> {
+    let nodes = response["nodes"].as_array().unwrap().iter();
     nodes.map(|node| node["process_id"].to_string()).collect()
 }
 
@@ -41,13 +41,13 @@ fn ids(said: &Value) -> Vec<String> {
 #[ignore = "slow"]
 fn dev_runs_a_whole_cluster_and_leaves_nothing_behind() {
     let mut user = User::new();
-    let (dev, said) = start(&user, &port());
+    let (dev, response) = start(&user, &port());
     let addresses: Vec<&str> =
-        said["addresses"].as_array().unwrap().iter().filter_map(Value::as_str).collect();
-    assert_eq!(addresses.len(), 3, "{said}");
+        response["addresses"].as_array().unwrap().iter().filter_map(Value::as_str).collect();
+    assert_eq!(addresses.len(), 3, "{response}");
     user.set("QUEUE_ADDR", &addresses.join(","));
     user.queue(&["add", "--id", "a"]).with_code(0);
-    let ids = ids(&said);
+    let ids = ids(&response);
     let killed = Command::new("kill").args(["-9", &ids[0]]).status().unwrap();
     assert!(killed.success());
     user.queue(&["add", "--id", "b"]).with_code(0);
@@ -65,8 +65,11 @@ fn a_port_that_is_taken_is_named_before_anything_is_written() {
     let user = User::new();
     let port = port();
     let _taken = std::net::TcpListener::bind(format!("127.0.0.1:{port}")).unwrap();
-    let said = user.queue(&["dev", "--port", &port]).stderr(2);
-    assert!(said.contains(&format!("port {port} is taken")) && said.contains("--port"), "{said}");
+    let message = user.queue(&["dev", "--port", &port]).stderr(2);
+    assert!(
+        message.contains(&format!("port {port} is taken")) && message.contains("--port"),
+        "{message}"
+    );
     assert_eq!(std::fs::read_dir(user.home.path()).unwrap().count(), 0);
 }
 
@@ -76,10 +79,10 @@ fn a_port_that_is_taken_is_named_before_anything_is_written() {
 #[ignore = "slow"]
 fn no_node_outlives_a_dev_that_was_killed() {
     let user = User::new();
-    let (mut dev, said) = start(&user, &port());
+    let (mut dev, response) = start(&user, &port());
     dev.kill().unwrap();
     dev.wait().unwrap();
-    assert!(until(TIMEOUT, || ids(&said).iter().all(|id| has_ended(id))));
+    assert!(until(TIMEOUT, || ids(&response).iter().all(|id| has_ended(id))));
 }
 
 /// Situation: somebody at a terminal gives three nodes work and kills the leader. Claim: another one leads, no call
@@ -88,14 +91,14 @@ fn no_node_outlives_a_dev_that_was_killed() {
 fn a_key_kills_the_leader_and_no_call_fails() {
     let user = User::new();
     let mut terminal = Terminal::run(&user, &format!("dev --port {}", port()));
-    for (wanted, key) in [
+    for (expected, key) in [
         ("work    off", "w"),
         ("0 of ", "l"),
         ("killed", ""),
         ("(cause: ", "w"),
         ("jobs done, 0 of ", "q"),
     ] {
-        terminal.wait_for(wanted);
+        terminal.wait_for(expected);
         terminal.press(key);
     }
     terminal.wait_for("ended with 0");

@@ -1,7 +1,7 @@
 //! Finding archived jobs, `queue discard` and `queue compact`.
 
 use crate::{
-    flow::{answer, claim, run, with_server, words},
+    flow_control::{answer, claim, run, with_server, words},
     harness::{Server, TIMEOUT, User, two_ports, until},
     history::fill_archive,
 };

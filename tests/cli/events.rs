@@ -55,11 +55,11 @@ impl EventsProcess {
             status = self.child.try_wait().unwrap();
             status.is_some()
         });
-        let mut said = String::new();
+        let mut message = String::new();
         let mut stderr: ChildStderr = self.child.stderr.take().unwrap();
         assert!(status.is_some(), "it ends");
-        stderr.read_to_string(&mut said).unwrap();
-        (status.unwrap().code(), said)
+        stderr.read_to_string(&mut message).unwrap();
+        (status.unwrap().code(), message)
     }
 }
 
@@ -157,9 +157,9 @@ fn events_goes_on_at_the_next_address_and_tells_what_nobody_can_tell_any_more() 
     let event: Value = serde_json::from_str(&listening.line()).unwrap();
     assert_eq!(event["work_id"], "b");
     signal(&listening.child, Signal::INT);
-    let (code, said) = listening.ended();
+    let (code, message) = listening.ended();
     assert_eq!(code, Some(130));
-    let notes: Vec<_> = said.lines().collect();
-    assert!(notes[0].starts_with(&format!("note: lost the connection to {gone}")), "{said}");
-    assert!(notes[1].starts_with(&format!("note: now listening to {there}")), "{said}");
+    let notes: Vec<_> = message.lines().collect();
+    assert!(notes[0].starts_with(&format!("note: lost the connection to {gone}")), "{message}");
+    assert!(notes[1].starts_with(&format!("note: now listening to {there}")), "{message}");
 }

@@ -182,10 +182,10 @@ fn a_batch_is_refused_if_a_flag_makes_a_job_expire_before_it_is_due() {
 
 fn limits_are_set_shown_and_removed(user: &User) {
     run(user, "set-queue limits --share-max-leased 1 --share-rate 2/1h");
-    let shown = run(user, "queues limits");
+    let text = run(user, "queues limits");
     assert!(
-        shown.contains("share_max_leased 1\nshare_rate 2\nshare_rate_period_ms 3600000"),
-        "{shown}"
+        text.contains("share_max_leased 1\nshare_rate 2\nshare_rate_period_ms 3600000"),
+        "{text}"
     );
     let table = run(user, "queues -o table");
     assert!(table.contains("1 leased per share, 2/1h per share"), "{table}");

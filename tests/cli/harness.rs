@@ -54,11 +54,11 @@ pub(crate) struct User {
 
 impl User {
     pub(crate) fn new() -> Self {
-        Self::of(Path::new(env!("CARGO_BIN_EXE_queue")))
+        Self::from_queue(Path::new(env!("CARGO_BIN_EXE_queue")))
     }
 
     /// A user of another build.
-    pub(crate) fn of(queue: &Path) -> Self {
+    pub(crate) fn from_queue(queue: &Path) -> Self {
         Self { home: tempfile::tempdir().unwrap(), variables: vec![], queue: queue.to_owned() }
     }
 
@@ -112,13 +112,13 @@ pub(crate) fn finish(mut child: Child) -> CommandOutput {
         child.kill().unwrap();
         child.wait().unwrap();
     }
-    let said = CommandOutput {
+    let output = CommandOutput {
         code: status.and_then(|status| status.code()),
         stdout: stdout.map(|read| read.join().unwrap()).unwrap_or_default(),
         stderr: stderr.map(|read| read.join().unwrap()).unwrap_or_default(),
     };
-    assert!(status.is_some(), "it did not end: {said:?}");
-    said
+    assert!(status.is_some(), "it did not end: {output:?}");
+    output
 }
 
 fn read_aside(mut source: impl Read + Send + 'static) -> std::thread::JoinHandle<String> {

@@ -21,7 +21,7 @@ pub(crate) fn fill_archive(data_dir: &Path, ids: &[&str]) {
     }
     state.apply(Entry { stamp: Stamp { clock: ClockMs(1), wall: WallMs(1) }, commands });
     let later = Stamp { clock: ClockMs(9), wall: WallMs(9) };
-    let departed = state.apply(Entry { stamp: later, commands: Vec::new() }).departed.0;
+    let departed = state.apply(Entry { stamp: later, commands: Vec::new() }).removed_jobs.0;
     assert_eq!(departed.len(), ids.len());
     let archive = DiskArchive::new(Options {
         directory: data_dir.join("archive"),
@@ -38,15 +38,15 @@ pub(crate) fn fill_archive(data_dir: &Path, ids: &[&str]) {
 
 /// The history, once the archive has been opened.
 fn history(user: &User, server: &Server) -> String {
-    let mut shown = String::new();
+    let mut text = String::new();
     let words = ["history", "--addr", &server.address];
     let is_open = until(TIMEOUT, || {
-        let said = user.queue(&words);
-        shown.clone_from(&said.stdout);
-        said.code == Some(0) && said.stderr.is_empty()
+        let output = user.queue(&words);
+        text.clone_from(&output.stdout);
+        output.code == Some(0) && output.stderr.is_empty()
     });
     assert!(is_open, "{}", server.log(user));
-    shown.trim_end().to_owned()
+    text.trim_end().to_owned()
 }
 
 #[test]
@@ -120,11 +120,11 @@ fn a_node_without_an_archive_says_so_and_writes_none() {
     let words = ["serve", "--listen", &listen, "--data-dir", &dir, "--archive-max-bytes", "0"];
     let server = Server::spawn(&user, port, &words);
     server.await_leader(&user);
-    let said = user.queue(&["history", "--addr", &server.address]);
-    assert_eq!((said.code, said.stdout.as_str()), (Some(0), ""));
-    assert!(said.stderr.contains("keeps no archive"), "{}", said.stderr);
+    let output = user.queue(&["history", "--addr", &server.address]);
+    assert_eq!((output.code, output.stdout.as_str()), (Some(0), ""));
+    assert!(output.stderr.contains("keeps no archive"), "{}", output.stderr);
     let lines = user.queue(&["history", "--addr", &server.address, "-o", "jsonl"]);
-    assert_eq!(lines.stderr, said.stderr, "JSON lines have no field for the note");
+    assert_eq!(lines.stderr, output.stderr, "JSON lines have no field for the note");
     assert_eq!(server.terminate(), Some(0));
     assert!(!data_dir.join("archive").exists());
 }

@@ -69,7 +69,7 @@ fn the_metrics_do_not_read_proc_stat() {
     );
     let queue = folder.write("queue", &script);
     fs::set_permissions(&queue, fs::Permissions::from_mode(0o755)).unwrap();
-    let mut owner = User::of(Path::new(&queue));
+    let mut owner = User::from_queue(Path::new(&queue));
     if owner.queue(&["--version"]).code != Some(0) {
         eprintln!("skipped: `unshare -rm` can't mount a file here");
         return;

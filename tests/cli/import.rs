@@ -53,10 +53,10 @@ fn a_bad_line_anywhere_adds_nothing() {
         .map(|(name, text)| user.queue(&["add", "--file", &user.write(name, text)]));
     let from_pipes = [&table, &list].map(|text| piped(&user, &["add", "--file", "-"], text));
 
-    for said in from_files.iter().chain(&from_pipes) {
-        assert_eq!(said.code, Some(1), "{said:?}");
-        assert!(said.stderr.contains("line 1201: "), "{said:?}");
-        assert!(said.stderr.contains("No job was added"), "{said:?}");
+    for output in from_files.iter().chain(&from_pipes) {
+        assert_eq!(output.code, Some(1), "{output:?}");
+        assert!(output.stderr.contains("line 1201: "), "{output:?}");
+        assert!(output.stderr.contains("No job was added"), "{output:?}");
     }
     assert_eq!(user.queue(&["count"]).with_code(0).trim(), "0");
 }
@@ -66,12 +66,12 @@ fn a_bad_line_anywhere_adds_nothing() {
 fn a_pipe_of_json_lines_continues_after_a_bad_line() {
     let (user, _server) = user_and_server();
     let words = ["add", "--file", "-", "--import-id", "imp"];
-    let said = piped(&user, &words, &format!("{}{{\"priority\": 900}}\n", lines(1200)));
-    assert_eq!(said.code, Some(1), "{}", said.stderr);
-    assert!(said.stderr.contains("line 1201: `priority`"), "{}", said.stderr);
-    assert!(said.stderr.contains("1000 jobs acknowledged"), "{}", said.stderr);
-    assert!(said.stderr.contains("repeat the command with --import-id imp"), "{}", said.stderr);
-    assert_eq!(said.stdout.lines().count(), 1000);
+    let output = piped(&user, &words, &format!("{}{{\"priority\": 900}}\n", lines(1200)));
+    assert_eq!(output.code, Some(1), "{}", output.stderr);
+    assert!(output.stderr.contains("line 1201: `priority`"), "{}", output.stderr);
+    assert!(output.stderr.contains("1000 jobs acknowledged"), "{}", output.stderr);
+    assert!(output.stderr.contains("repeat the command with --import-id imp"), "{}", output.stderr);
+    assert_eq!(output.stdout.lines().count(), 1000);
 
     piped(&user, &words, &format!("{}{{\"priority\": 90}}\n", lines(1200))).with_code(0);
     let status = user.queue(&["status"]).with_code(0);
@@ -255,9 +255,9 @@ fn what_cannot_be_read_in_one_way_is_refused_with_the_way_out() {
         ("both.csv", b"a;b,c\n1;2,3\n", "--separator ';'"),
     ] {
         std::fs::write(user.path(name), bytes).unwrap();
-        let said = user.queue(&["add", "--file", name]);
-        assert_eq!(said.code, Some(1), "{name}: {}", said.stderr);
-        assert!(said.stderr.contains(hint), "{name}: {}", said.stderr);
+        let output = user.queue(&["add", "--file", name]);
+        assert_eq!(output.code, Some(1), "{name}: {}", output.stderr);
+        assert!(output.stderr.contains(hint), "{name}: {}", output.stderr);
     }
 }
 
@@ -268,13 +268,13 @@ fn a_column_is_what_all_of_it_is() {
     let (user, _server) = user_and_server();
     let table = format!("zip,n\n{}01067,x\n", "10115,1\n".repeat(1500));
     let file = user.write("jobs.csv", &table);
-    let said = user.queue(&["add", "--file", &file, "--import-id", "imp"]);
+    let output = user.queue(&["add", "--file", &file, "--import-id", "imp"]);
     for (cell, column) in [("01067", "zip"), ("x", "n")] {
         let note =
             format!("note: line 1502: the cell `{cell}` makes the whole column `{column}` text");
-        assert!(said.stderr.contains(&note), "{}", said.stderr);
+        assert!(output.stderr.contains(&note), "{}", output.stderr);
     }
-    said.with_code(0);
+    output.with_code(0);
     for (line, payload) in
         [(2, json!({"zip": "10115", "n": "1"})), (1502, json!({"zip": "01067", "n": "x"}))]
     {
@@ -320,8 +320,8 @@ fn the_named_queue_is_the_default_for_jobs_that_name_none() {
     let expected = [("a-2".to_owned(), json!({"n": 1})), ("a-3".to_owned(), json!({"n": 2}))];
     assert_eq!(payloads(&user, "mail"), expected);
     user.write("jobs.json", "{\"n\": 3}\n{\"priority\": 900}\n");
-    let said = user.queue(&["add", "--queue", "sms", "--file", "jobs.json", "--import-id", "b"]);
-    assert!(said.stderr.contains("No job was added"), "{said:?}");
+    let output = user.queue(&["add", "--queue", "sms", "--file", "jobs.json", "--import-id", "b"]);
+    assert!(output.stderr.contains("No job was added"), "{output:?}");
     user.queue(&["add", "--file", "jobs.csv", "--type", "t", "--priority", "9"]).with_code(0);
     assert_eq!(user.queue(&["count", "--type", "t"]).with_code(0).trim(), "2");
 }
@@ -331,8 +331,8 @@ fn the_named_queue_is_the_default_for_jobs_that_name_none() {
 fn a_hint_about_a_column_appears_once() {
     let (user, _server) = user_and_server();
     user.write("jobs.csv", &format!("priorty,share\n{}2,a\n,b\n", "1,\n".repeat(1100)));
-    let said = user.queue(&["add", "--file", "jobs.csv"]);
-    let hints: Vec<_> = said.stderr.lines().skip(1).collect();
+    let output = user.queue(&["add", "--file", "jobs.csv"]);
+    let hints: Vec<_> = output.stderr.lines().skip(1).collect();
     assert_eq!(hints.len(), 2, "{hints:?}");
     assert!(hints[0].starts_with("hint: line 2: `priorty`"), "{hints:?}");
     assert!(hints[1].starts_with("hint: line 1102: `share`"), "{hints:?}");
@@ -346,11 +346,11 @@ fn a_total_is_refused_and_formatted_numbers_get_notes() {
     let error = user.queue(&["add", "--file", "jobs.csv"]).stderr(1);
     assert!(error.contains("looks like a total") && error.contains("--keep 3"), "{error}");
 
-    let said = user.queue(&["add", "--file", "jobs.csv", "--keep", "3"]);
+    let output = user.queue(&["add", "--file", "jobs.csv", "--keep", "3"]);
     for note in ["the whole column `mass` text", "the whole column `price` text"] {
-        assert!(said.stderr.contains(note), "{said:?}");
+        assert!(output.stderr.contains(note), "{output:?}");
     }
-    assert_eq!(said.stderr.lines().count(), 3, "{said:?}");
+    assert_eq!(output.stderr.lines().count(), 3, "{output:?}");
     let jobs = payloads(&user, "default");
     assert_eq!(
         jobs[0].1,
@@ -373,7 +373,8 @@ fn the_flags_for_reading_also_apply_to_a_batch() {
     assert!(user.queue(&words).stderr(1).contains("--payload-only"));
 
     user.queue(&[&words[..], &["--payload-only", "--skip", "3"]].concat()).with_code(0);
-    let found: Vec<Value> = payloads(&user, "mail").into_iter().map(|(_, it)| it).collect();
+    let found: Vec<Value> =
+        payloads(&user, "mail").into_iter().map(|(_, payload)| payload).collect();
     assert_eq!(found, [json!({"queue": "eu", "group": "admins"})]);
 }
 

@@ -17,8 +17,8 @@ fn serve(user: &User, stderr: PipeWriter) -> Server {
     let words =
         ["serve", "--listen", &listen, "--data-dir", &data, "--node-id", "n1", "--log", "trace"];
     let server = Server::spawn_into(user, port, &words, stderr);
-    let asked = || user.queue(&["leader", "--addr", &server.address]).code == Some(0);
-    assert!(until(TIMEOUT, asked), "it leads");
+    let requested = || user.queue(&["leader", "--addr", &server.address]).code == Some(0);
+    assert!(until(TIMEOUT, requested), "it leads");
     server
 }
 

@@ -203,7 +203,10 @@ fn without_logs_the_last_lines_and_the_error_are_shown() {
     until_logged(&user, "early");
     user.write("go", "");
     let printed = queue(&user, "logs j -f").with_code(7);
-    assert!(["late", "boom", "exit status: 1"].iter().all(|it| printed.contains(it)), "{printed}");
+    assert!(
+        ["late", "boom", "exit status: 1"].iter().all(|text| printed.contains(text)),
+        "{printed}"
+    );
     assert!(!user.path("data/logs").exists());
 }
 

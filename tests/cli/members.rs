@@ -28,8 +28,9 @@ fn refusal(user: &User, words: &[&str]) -> String {
 #[test]
 fn members_shows_the_node_itself_in_every_format() {
     let (user, _server) = user_and_server();
-    let shown = until(TIMEOUT, || user.queue(&["members"]).with_code(0).ends_with(" alive voter"));
-    assert!(shown, "{:?}", user.queue(&["members"]));
+    let displayed =
+        until(TIMEOUT, || user.queue(&["members"]).with_code(0).ends_with(" alive voter"));
+    assert!(displayed, "{:?}", user.queue(&["members"]));
     let response: Value =
         serde_json::from_str(&user.queue(&["members", "-o", "json"]).with_code(0)).unwrap();
     assert_eq!((&response["gossip"], &response["count"]), (&json!(true), &json!(1)));
@@ -55,11 +56,11 @@ fn a_node_that_joins_waits_to_be_taken_in_and_is_seen_as_fresh() {
         ["serve", "--node-id", "n2", "--listen", &listen, "--data-dir", &data, "--join", &peer];
     let joining = Server::spawn(&user, port, &words);
     for address in [&server.address, &joining.address] {
-        let shown = until(TIMEOUT, || {
-            let said = user.queue(&["members", "--addr", address]).stdout;
-            said.lines().collect::<Vec<_>>() == ["n1 alive voter", "n2 alive fresh"]
+        let displayed = until(TIMEOUT, || {
+            let message = user.queue(&["members", "--addr", address]).stdout;
+            message.lines().collect::<Vec<_>>() == ["n1 alive voter", "n2 alive fresh"]
         });
-        assert!(shown, "{:?}", user.queue(&["members", "--addr", address]));
+        assert!(displayed, "{:?}", user.queue(&["members", "--addr", address]));
     }
     let status = user.queue(&["status", "--addr", &joining.address]).with_code(0);
     assert!(status.lines().any(|line| line == "role fresh"), "{status}");
@@ -123,9 +124,9 @@ fn a_key_file_that_cannot_be_used_is_one_line_and_nothing_is_written() {
         (bad.as_str(), "bad.key: line 2 of the keyring has 3 characters where a key has 64"),
         ("/no/such.key", "cannot read the keyring /no/such.key"),
     ] {
-        let said = refusal(&user, &["--gossip-key-file", file]);
-        let errors: Vec<_> = said.lines().filter(|line| line.starts_with("error: ")).collect();
-        let [error] = errors[..] else { panic!("one line: {said}") };
+        let message = refusal(&user, &["--gossip-key-file", file]);
+        let errors: Vec<_> = message.lines().filter(|line| line.starts_with("error: ")).collect();
+        let [error] = errors[..] else { panic!("one line: {message}") };
         assert!(error.contains("gossip_key_file: ") && error.contains(expected), "{error}");
     }
 }

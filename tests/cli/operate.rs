@@ -212,8 +212,8 @@ fn a_queue_is_set_shown_and_deleted() {
     let open = ["set-queue", "mail", "--max-jobs", "none"];
     user.queue(&open).with_code(0);
     user.queue(&third).with_code(0);
-    let shown = user.queue(&["queues", "mail"]).with_code(0);
-    assert!(shown.contains("max_jobs none\n") && shown.contains("rate_per_second 50"), "{shown}");
+    let text = user.queue(&["queues", "mail"]).with_code(0);
+    assert!(text.contains("max_jobs none\n") && text.contains("rate_per_second 50"), "{text}");
     user.queue(&["set-queue", "other"]).with_code(0);
     assert_eq!(user.queue(&["queues"]).with_code(0), "mail\nother");
     assert!(user.queue(&["delete-queue", "mail"]).stderr(4).contains("wrong_state"));
@@ -263,8 +263,8 @@ fn completions_are_a_script_for_each_shell() {
 fn every_verb_has_a_page_for_man() {
     let user = User::new();
     let folder = user.path("man/man1");
-    let said = user.queue(&["man-pages", &folder.display().to_string()]).with_code(0);
-    assert_eq!(said, folder.display().to_string());
+    let message = user.queue(&["man-pages", &folder.display().to_string()]).with_code(0);
+    assert_eq!(message, folder.display().to_string());
     let page = |name: &str| std::fs::read_to_string(folder.join(name)).unwrap();
     assert!(page("queue.1").contains("queue\\-set\\-queue(1)"), "{}", page("queue.1"));
     assert!(page("queue-add.1").contains("\\-\\-max\\-attempts"));

@@ -71,16 +71,16 @@ fn on_a_terminal_a_table_is_printed_in_colour_unless_told_otherwise() {
         (&["--color", "always"], &[("NO_COLOR", "1")], true),
     ] {
         user.queue(&["add"]).with_code(0);
-        let shown = on_a_terminal(&user, &[&claim[..], words].concat(), variables).with_code(0);
-        assert!(shown.contains("WORK ID") && shown.contains("TOKEN"), "{shown}");
-        assert_eq!(shown.contains("\x1b["), is_colored, "{words:?} {variables:?}: {shown:?}");
+        let text = on_a_terminal(&user, &[&claim[..], words].concat(), variables).with_code(0);
+        assert!(text.contains("WORK ID") && text.contains("TOKEN"), "{text}");
+        assert_eq!(text.contains("\x1b["), is_colored, "{words:?} {variables:?}: {text:?}");
     }
     user.queue(&["add"]).with_code(0);
     let piped = user.queue(&["claim", "--worker", "w", "-o", "table"]).with_code(0);
     assert!(piped.contains("WORK ID") && !piped.contains('\x1b'), "{piped:?}");
     user.queue(&["add"]).with_code(0);
-    let asked = user.queue(&["claim", "--worker", "w", "-o", "table", "--color", "always"]);
-    assert!(asked.with_code(0).contains('\x1b'));
+    let output = user.queue(&["claim", "--worker", "w", "-o", "table", "--color", "always"]);
+    assert!(output.with_code(0).contains('\x1b'));
 }
 
 #[test]
@@ -89,17 +89,17 @@ fn errors_go_to_stderr_and_are_json_when_json_was_asked_for() {
     let (user, _server) = user_and_server();
     for words in [&["get", "no"][..], &["complete", "j", "--token", "1"], &["add", "--after", "no"]]
     {
-        let said = user.queue(words);
-        assert_eq!(said.stdout, "", "{words:?}");
-        assert!(said.stderr.starts_with("error: "), "{words:?}: {}", said.stderr);
-        assert_eq!(said.stderr.lines().count(), 1, "{words:?}: {}", said.stderr);
+        let output = user.queue(words);
+        assert_eq!(output.stdout, "", "{words:?}");
+        assert!(output.stderr.starts_with("error: "), "{words:?}: {}", output.stderr);
+        assert_eq!(output.stderr.lines().count(), 1, "{words:?}: {}", output.stderr);
         for format in ["json", "jsonl"] {
-            let said = user.queue(&[words, &["-o", format]].concat());
-            let error: Value = serde_json::from_str(&said.stderr).unwrap();
+            let output = user.queue(&[words, &["-o", format]].concat());
+            let error: Value = serde_json::from_str(&output.stderr).unwrap();
             let mut fields: Vec<_> = error.as_object().unwrap().keys().collect();
             fields.sort_unstable();
             assert_eq!(fields, ["applied", "code", "details", "error", "retryable"]);
-            assert_eq!(said.stdout, "");
+            assert_eq!(output.stdout, "");
         }
     }
 }
@@ -114,16 +114,16 @@ fn verbs(user: &User) -> BTreeSet<String> {
 
 /// What a verb printed is in the form of the format.
 #[track_caller]
-fn is_in_form(format: &str, words: &[&str], said: &str) {
-    assert!(!said.is_empty(), "{words:?} {format}");
+fn is_in_form(format: &str, words: &[&str], message: &str) {
+    assert!(!message.is_empty(), "{words:?} {format}");
     let is_json = |text: &str| serde_json::from_str::<Value>(text).is_ok();
     let holds = match format {
-        "json" => is_json(said),
-        "jsonl" => said.lines().all(is_json),
+        "json" => is_json(message),
+        "jsonl" => message.lines().all(is_json),
         // Some print a bare number, which is JSON besides.
-        _ => serde_json::from_str::<Value>(said).map_or(true, |json| json.is_number()),
+        _ => serde_json::from_str::<Value>(message).map_or(true, |json| json.is_number()),
     };
-    assert!(holds, "{words:?} {format}: {said}");
+    assert!(holds, "{words:?} {format}: {message}");
 }
 
 #[test]
@@ -131,10 +131,10 @@ fn is_in_form(format: &str, words: &[&str], said: &str) {
 #[expect(clippy::too_many_lines, reason = "one row for each command")]
 fn every_format_is_taken_by_every_verb() {
     let (user, server) = user_and_server();
-    let mut asked = BTreeSet::new();
+    let mut requested = BTreeSet::new();
     let formats = ["table", "json", "jsonl", "plain"];
     let mut ask = |format: &str, words: &[&str]| {
-        asked.insert(words[0].to_owned());
+        requested.insert(words[0].to_owned());
         is_in_form(format, words, &user.queue(&[words, &["-o", format]].concat()).with_code(0));
     };
     for format in formats {
@@ -244,16 +244,16 @@ fn every_format_is_taken_by_every_verb() {
     // They run until they are told to end: `tests/cli/dev.rs`, `tests/cli/dashboard.rs`.
     let endless = ["dev", "dashboard"];
     // They print a job's own values: `tests/cli/steps.rs`.
-    asked.extend(
+    requested.extend(
         ["step", "checkpoint", "sleep", "receive", "gather", "continue-as-new", "changed"]
             .map(str::to_owned),
     );
     // It needs a sleeping job: `tests/cli/steps.rs`.
-    asked.extend(["wake".to_owned()]);
+    requested.extend(["wake".to_owned()]);
     // It needs PostgreSQL: `clients/python/tests/test_outbox.py`.
-    asked.extend(["outbox".to_owned()]);
-    asked.extend([&others[..], &of_clusters, &endless].concat().into_iter().map(str::to_owned));
-    assert_eq!(asked, verbs(&user));
+    requested.extend(["outbox".to_owned()]);
+    requested.extend([&others[..], &of_clusters, &endless].concat().into_iter().map(str::to_owned));
+    assert_eq!(requested, verbs(&user));
     user.queue(&["status", "-o", "xml"]).stderr(2);
 }
 
@@ -283,9 +283,9 @@ fn an_import_shows_a_progress_bar_on_a_terminal_and_none_elsewhere() {
     let (user, server) = user_and_server();
     let file = user.write("jobs.ndjson", &"{\"n\": 1}\n".repeat(2000));
     let words = ["add", "--file", &file, "--addr", &server.address];
-    let shown = on_a_terminal(&user, &words, &[]).with_code(0);
-    assert!(shown.contains("jobs"), "{shown}");
-    assert!(shown.contains('\r') && shown.contains("\x1b["), "it is drawn over and over");
+    let text = on_a_terminal(&user, &words, &[]).with_code(0);
+    assert!(text.contains("jobs"), "{text}");
+    assert!(text.contains('\r') && text.contains("\x1b["), "it is drawn over and over");
     let elsewhere = user.queue(&words);
     assert!(!elsewhere.stderr.contains('\r'), "{}", elsewhere.stderr);
     assert_eq!(elsewhere.with_code(0).lines().count(), 2000);

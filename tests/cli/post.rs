@@ -46,9 +46,9 @@ fn worker(user: &User, url: &str, words: &[&str]) -> WorkerProcess {
 /// Waits until the user's worker has said this, and returns all that it has said.
 #[track_caller]
 fn says(user: &User, what: &str) -> String {
-    let said = || fs::read_to_string(user.path("worker.log")).unwrap();
-    assert!(until(TIMEOUT, || said().contains(what)), "not said: {what}: {}", said());
-    said()
+    let describe = || fs::read_to_string(user.path("worker.log")).unwrap();
+    assert!(until(TIMEOUT, || describe().contains(what)), "not said: {what}: {}", describe());
+    describe()
 }
 
 fn add(user: &User, id: &str, more: &[&str]) {
@@ -116,12 +116,12 @@ fn tls() -> (Arc<ServerConfig>, String) {
 fn a_success_completes_the_job_with_a_json_body_as_its_result() {
     let (user, _server, _receiver, worker) = site(
         |request| match request.id() {
-            "json" => Reply::of(201, "", " {\"sent\": 1}\n"),
+            "json" => Reply::new(201, "", " {\"sent\": 1}\n"),
             "empty" => Reply::Say(b"HTTP/1.1 204 X\r\n\r\n".to_vec()),
-            "binary" => Reply::of(200, "", b"\"\xff\0\""),
-            "broken" => Reply::of(200, "content-type: application/json\r\n", "{\"a\": NaN}"),
-            "deep" => Reply::of(200, "", "[".repeat(200) + &"]".repeat(200)),
-            "longest" => Reply::of(200, "", format!("\"{}\"", "x".repeat(RESULT_BYTES_MAX - 2))),
+            "binary" => Reply::new(200, "", b"\"\xff\0\""),
+            "broken" => Reply::new(200, "content-type: application/json\r\n", "{\"a\": NaN}"),
+            "deep" => Reply::new(200, "", "[".repeat(200) + &"]".repeat(200)),
+            "longest" => Reply::new(200, "", format!("\"{}\"", "x".repeat(RESULT_BYTES_MAX - 2))),
             // The rest of this body never comes.
             _ => {
                 let head = "HTTP/1.1 200 X\r\ncontent-length: 9999999999\r\n\r\n";
@@ -154,7 +154,7 @@ fn a_receiver_that_waits_ends_its_attempt_normally_and_gets_the_job_again() {
     static HAS_WAITED: AtomicBool = AtomicBool::new(false);
     let reply = |_: &Request| {
         assert!(until(TIMEOUT, || HAS_WAITED.load(Ordering::Relaxed)));
-        Reply::of(200, "", "")
+        Reply::new(200, "", "")
     };
     let (user, server, _receiver, _worker) = site(reply, &[]);
     add(&user, "j", &[]);
@@ -174,15 +174,15 @@ fn a_receiver_that_waits_ends_its_attempt_normally_and_gets_the_job_again() {
 fn other_replies_fail_the_attempt_or_the_job() {
     let (user, _server, receiver, _worker) = site(
         |request| match request.id() {
-            "long" => Reply::of(500, "", "x".repeat(5000)),
-            "binary" => Reply::of(500, "", b"a\0\xff\x1b[31mb"),
+            "long" => Reply::new(500, "", "x".repeat(5000)),
+            "binary" => Reply::new(500, "", b"a\0\xff\x1b[31mb"),
             "closed" => Reply::SayAndClose(vec![]),
             "half" => Reply::SayAndClose(b"HTTP/1.1 200 X\r\ncontent-length: 9\r\n\r\n12".to_vec()),
             "no-http" => Reply::Say(b"220 mail is ready\r\n\r\n".to_vec()),
-            "302" => Reply::of(302, "location: /elsewhere\r\n", ""),
-            "500" => Reply::of(500, "retry-after: 60\r\n", "why"),
-            "503" => Reply::of(503, "retry-after: soon\r\n", "why"),
-            status => Reply::of(status.parse().unwrap(), "", "why"),
+            "302" => Reply::new(302, "location: /elsewhere\r\n", ""),
+            "500" => Reply::new(500, "retry-after: 60\r\n", "why"),
+            "503" => Reply::new(503, "retry-after: soon\r\n", "why"),
+            status => Reply::new(status.parse().unwrap(), "", "why"),
         },
         &["--post-breaker", "none"],
     );
@@ -239,12 +239,12 @@ fn a_timeout_fails_the_attempt_and_drops_the_request() {
 fn retry_after_gives_the_job_back_and_pauses_its_share() {
     let (user, _server, receiver, _worker) = site(
         |request| match request.id() {
-            "seconds" => Reply::of(429, "retry-after: 600\r\n", "slow down"),
+            "seconds" => Reply::new(429, "retry-after: 600\r\n", "slow down"),
             "date" => {
                 let date = httpdate::fmt_http_date(SystemTime::now() + Duration::from_mins(10));
-                Reply::of(503, &format!("retry-after: {date}\r\n"), "")
+                Reply::new(503, &format!("retry-after: {date}\r\n"), "")
             }
-            _ => Reply::of(200, "", ""),
+            _ => Reply::new(200, "", ""),
         },
         &[],
     );
@@ -269,7 +269,7 @@ fn only_requests_under_way_use_an_attempt_while_the_receiver_is_down() {
     let ((user, _server), port) = (user_and_server(), two_ports());
     let receiver = Receiver::start(port, None, |request| match request.id() {
         "under-way" => Reply::silence(),
-        _ => Reply::of(200, "", ""),
+        _ => Reply::new(200, "", ""),
     });
     let url = format!("http://127.0.0.1:{port}");
     let _worker = worker(&user, &url, &["--slots", "4"]);
@@ -283,7 +283,7 @@ fn only_requests_under_way_use_an_attempt_while_the_receiver_is_down() {
     add(&user, "during", &["--max-attempts", "1", "--share", "shop-7"]);
     assert_eq!(standing(&settled(&user, "under-way", "failed")), ("failed", 1));
     says(&user, &format!("cannot reach {url}: Connection refused"));
-    let receiver = Receiver::start(port, None, |_| Reply::of(200, "", ""));
+    let receiver = Receiver::start(port, None, |_| Reply::new(200, "", ""));
     add(&user, "after", &[]);
     settled(&user, "after", "completed");
     let job = settled(&user, "during", "completed");
@@ -300,7 +300,7 @@ fn connections_are_kept_and_a_closed_one_costs_no_attempt() {
     let (user, _server, receiver, _worker) = site(
         |request| match request.work["payload"].as_str() {
             Some("close") => Reply::SayAndClose(bytes(200, "", b"")),
-            _ => Reply::of(200, "", ""),
+            _ => Reply::new(200, "", ""),
         },
         &[],
     );
@@ -345,10 +345,10 @@ fn a_closed_clusters_worker_signs_its_requests_and_keeps_its_secrets() {
     let create = ["token", "create", "poster", "--scope", "claim", "--queue", "mail"];
     let token = closed.operator.queue(&create).with_code(0);
     let receiver = Receiver::start(port, Some(config), |request| match request.id() {
-        "tells" => Reply::of(422, "", format!("{} {}", &request.head[..29], secret(KEYS[1]))),
-        "busy" => Reply::of(429, "retry-after: 600\r\n", ""),
-        "long" => Reply::of(200, "", format!("\"{}\"", "x".repeat(256 << 10))),
-        _ => Reply::of(200, "", "true"),
+        "tells" => Reply::new(422, "", format!("{} {}", &request.head[..29], secret(KEYS[1]))),
+        "busy" => Reply::new(429, "retry-after: 600\r\n", ""),
+        "long" => Reply::new(200, "", format!("\"{}\"", "x".repeat(256 << 10))),
+        _ => Reply::new(200, "", "true"),
     });
     let [first, second] = KEYS.map(secret);
     let file = user.write("secrets", &format!("\u{feff}# New.\r\n{first}\r\n\r\n {second}"));
@@ -392,12 +392,16 @@ fn a_closed_clusters_worker_signs_its_requests_and_keeps_its_secrets() {
     let requests = receiver.requests();
     drop(receiver);
     add(&closed.operator, "unsent", &["mail"]);
-    let said = says(&user, "cannot reach https://127.0.0.1:");
+    let message = says(&user, "cannot reach https://127.0.0.1:");
     for hidden in [token.rsplit('_').next().unwrap(), &first[6..], &second[6..]] {
-        assert!(!requests.iter().any(|it| it.head.contains(hidden) || it.body.contains(hidden)));
-        assert!(!said.contains(hidden), "{said}");
+        assert!(
+            !requests
+                .iter()
+                .any(|request| request.head.contains(hidden) || request.body.contains(hidden))
+        );
+        assert!(!message.contains(hidden), "{message}");
     }
-    assert!(!said.contains("hidden") && !headers.contains_key("authorization"), "{said}");
+    assert!(!message.contains("hidden") && !headers.contains_key("authorization"), "{message}");
 }
 
 // Situation: `ca_file` has the receiver's CA, but the system doesn't. Another receiver never answers the handshake.
@@ -405,7 +409,7 @@ fn a_closed_clusters_worker_signs_its_requests_and_keeps_its_secrets() {
 #[ignore = "slow"]
 fn a_failed_handshake_costs_no_attempt() {
     let ((mut user, _server), port, (config, ca)) = (user_and_server(), two_ports(), tls());
-    let receiver = Receiver::start(port, Some(config), |_| Reply::of(200, "", ""));
+    let receiver = Receiver::start(port, Some(config), |_| Reply::new(200, "", ""));
     let _silent = TcpListener::bind(("127.0.0.1", port + 1)).unwrap();
     let other = CertificateParams::default().self_signed(&KeyPair::generate().unwrap()).unwrap();
     user.set("SSL_CERT_FILE", &user.write("other.pem", &other.pem()));
@@ -433,8 +437,8 @@ fn bad_flags_urls_and_secret_files_are_named_but_not_shown() {
     user.set("QUEUE_ADDR", &format!("127.0.0.1:{port}"));
     user.set("SSL_CERT_FILE", &user.write("empty.pem", ""));
     let refuses = |words: &[&str], fault: &str| {
-        let said = user.queue(&[&["worker", "--no-gossip"], words].concat()).stderr(2);
-        assert!(said.contains(fault) && !said.contains("hidden"), "{words:?}: {said}");
+        let message = user.queue(&[&["worker", "--no-gossip"], words].concat()).stderr(2);
+        assert!(message.contains(fault) && !message.contains("hidden"), "{words:?}: {message}");
     };
     for (url, fault) in [
         ("", "must be a URL"),
@@ -490,7 +494,7 @@ fn bad_flags_urls_and_secret_files_are_named_but_not_shown() {
 fn an_outage_uses_no_attempt_and_work_resumes_after_it() {
     static IS_UP: AtomicBool = AtomicBool::new(false);
     let (user, _server, receiver, _worker) =
-        site(|_| Reply::of(if IS_UP.load(Ordering::Relaxed) { 200 } else { 401 }, "", ""), &[]);
+        site(|_| Reply::new(if IS_UP.load(Ordering::Relaxed) { 200 } else { 401 }, "", ""), &[]);
     add(&user, "once", &["--max-attempts", "1"]);
     add(&user, "other", &[]);
     assert!(until(TIMEOUT, || receiver.requests_for("once").len() >= 2));
@@ -506,7 +510,7 @@ fn an_outage_uses_no_attempt_and_work_resumes_after_it() {
 #[ignore = "slow"]
 fn jobs_behind_many_rejected_ones_are_delivered() {
     let (user, _server, _receiver, _worker) = site(
-        |request| Reply::of(if request.work["payload"] == 404 { 404 } else { 200 }, "", ""),
+        |request| Reply::new(if request.work["payload"] == 404 { 404 } else { 200 }, "", ""),
         &["--slots", "4"],
     );
     user.queue(&["set-queue", "default", "--max-age", "4d"]).with_code(0);
@@ -521,7 +525,7 @@ fn jobs_behind_many_rejected_ones_are_delivered() {
 #[ignore = "slow"]
 fn jobs_behind_rejected_ones_are_delivered_under_a_low_rate_limit() {
     let (user, _server, _receiver, _worker) = site(
-        |request| Reply::of(if request.work["payload"] == 404 { 404 } else { 200 }, "", ""),
+        |request| Reply::new(if request.work["payload"] == 404 { 404 } else { 200 }, "", ""),
         &[],
     );
     user.queue(&["set-queue", "default", "--share-rate", "1"]).with_code(0);
@@ -536,7 +540,7 @@ fn a_single_attempt_job_fails_after_a_response_that_may_mean_it_ran() {
     let (user, _server, receiver, _worker) = site(
         |request| match request.id() {
             "closed" => Reply::SayAndClose(vec![]),
-            status => Reply::of(status.parse().unwrap(), "", ""),
+            status => Reply::new(status.parse().unwrap(), "", ""),
         },
         &[],
     );
@@ -551,7 +555,7 @@ fn a_single_attempt_job_fails_after_a_response_that_may_mean_it_ran() {
 #[ignore = "slow"]
 fn the_failures_of_a_share_pause_only_that_share() {
     let (user, _server, _receiver, _worker) = site(
-        |request| Reply::of(if request.work["share"] == "gone" { 404 } else { 200 }, "", ""),
+        |request| Reply::new(if request.work["share"] == "gone" { 404 } else { 200 }, "", ""),
         &["--slots", "4"],
     );
     let pair = "{\"payload\": 1, \"share\": \"gone\", \"max_attempts\": 3}\n{\"payload\": 1, \"share\": \"well\"}";
@@ -564,7 +568,7 @@ fn the_failures_of_a_share_pause_only_that_share() {
 #[test]
 #[ignore = "slow"]
 fn why_names_a_recent_release_first_and_advises_moving_back() {
-    let (user, _server, _receiver, worker) = site(|_| Reply::of(502, "", ""), &[]);
+    let (user, _server, _receiver, worker) = site(|_| Reply::new(502, "", ""), &[]);
     user.queue(&["set-queue", "default", "--dead-letters-to", "dead"]).with_code(0);
     add(&user, "lost", &["--max-attempts", "1"]);
     add(&user, "kept", &[]);
@@ -584,7 +588,7 @@ fn why_names_a_recent_release_first_and_advises_moving_back() {
 fn requests_go_through_the_proxy_and_its_password_is_not_shown() {
     let ((mut user, _server), port, (config, ca)) = (user_and_server(), two_ports(), tls());
     let _receiver = Receiver::start(port, Some(config), |request| {
-        Reply::of(200, "", request.headers.contains_key("proxy-authorization").to_string())
+        Reply::new(200, "", request.headers.contains_key("proxy-authorization").to_string())
     });
     let listener = TcpListener::bind(("127.0.0.1", port + 1)).unwrap();
     let proxy = thread::spawn(move || {
@@ -625,8 +629,8 @@ fn requests_go_through_the_proxy_and_its_password_is_not_shown() {
 fn requests_have_further_headers_and_the_results_of_dependencies() {
     let ((user, _server), port) = (user_and_server(), two_ports());
     let receiver = Receiver::start(port, None, |request| match request.id() {
-        "part" => Reply::of(200, "", "12"),
-        _ => Reply::of(307, "location: /login?with=hidden%2Ftoken%3D\r\n", ""),
+        "part" => Reply::new(200, "", "12"),
+        _ => Reply::new(307, "location: /login?with=hidden%2Ftoken%3D\r\n", ""),
     });
     let secret = format!("Authorization: @{}", user.write("token", "Bearer hidden/token=\r\n"));
     let flags = ["--dependencies", "--post-header", &secret, "--post-header", "User-Agent: shop"];
@@ -652,7 +656,7 @@ fn requests_have_further_headers_and_the_results_of_dependencies() {
 #[ignore = "slow"]
 fn the_failures_of_a_queue_hold_back_only_that_queue() {
     let (user, _server, receiver, _worker) = site(
-        |request| Reply::of(if request.work["queue"] == "gone" { 404 } else { 200 }, "", ""),
+        |request| Reply::new(if request.work["queue"] == "gone" { 404 } else { 200 }, "", ""),
         &["gone", "well"],
     );
     let began = std::time::Instant::now();
@@ -669,7 +673,7 @@ fn the_failures_of_a_queue_hold_back_only_that_queue() {
 #[ignore = "slow"]
 fn a_gateway_error_with_retry_after_waits_that_long_without_using_an_attempt() {
     let (user, _server, _receiver, _worker) =
-        site(|_| Reply::of(502, "retry-after: 600\r\n", ""), &[]);
+        site(|_| Reply::new(502, "retry-after: 600\r\n", ""), &[]);
     add(&user, "a", &[]);
     let job = settled(&user, "a", "released");
     assert!(

@@ -25,11 +25,11 @@ impl Nginx {
     fn start(program: &str, user: &User, block: &str, port: u16) -> Self {
         let folder = user.path(&format!("nginx-{port}"));
         fs::create_dir(&folder).unwrap();
-        let shown = folder.display();
+        let displayed = folder.display();
         let temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
-            .map(|kind| format!("{kind}_temp_path {shown}/{kind};"));
+            .map(|kind| format!("{kind}_temp_path {displayed}/{kind};"));
         let configuration = format!(
-            "daemon off; user root; pid {shown}/pid; error_log {shown}/error.log; events {{}}
+            "daemon off; user root; pid {displayed}/pid; error_log {displayed}/error.log; events {{}}
              http {{ access_log off; {} {block} }}",
             temporary.concat()
         );
@@ -76,7 +76,7 @@ fn workers_behind_nginx_keep_long_jobs_through_a_restart() {
     const LEASE_SECONDS: u64 = 10;
     const JOB_SECONDS: u64 = LEASE_SECONDS + 2;
     let Some(program) =
-        ["/usr/sbin/nginx", "/usr/bin/nginx"].into_iter().find(|it| Path::new(it).exists())
+        ["/usr/sbin/nginx", "/usr/bin/nginx"].into_iter().find(|text| Path::new(text).exists())
     else {
         eprintln!("skipped: nginx is not installed (Debian: apt-get install nginx-light)");
         return;

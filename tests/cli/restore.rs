@@ -8,8 +8,8 @@ use crate::harness::{Server, User};
 
 /// The token that a claim prints.
 fn claim(user: &User, server: &Server) -> u64 {
-    let said = user.queue(&["claim", "--worker", "w", "--addr", &server.address]).with_code(0);
-    said.split(' ').nth(1).unwrap().parse().unwrap()
+    let message = user.queue(&["claim", "--worker", "w", "--addr", &server.address]).with_code(0);
+    message.split(' ').nth(1).unwrap().parse().unwrap()
 }
 
 #[test]
@@ -28,12 +28,12 @@ fn a_backup_becomes_a_cluster_with_its_jobs_and_higher_tokens() {
 
     let data = user.path("new").display().to_string();
     let words = ["restore", &file, "--data-dir", &data, "--node-id", "n1", "-o", "json"];
-    let said: Value = serde_json::from_str(&user.queue(&words).with_code(0)).unwrap();
-    let rev = said["rev"].as_u64().unwrap();
+    let response: Value = serde_json::from_str(&user.queue(&words).with_code(0)).unwrap();
+    let rev = response["rev"].as_u64().unwrap();
     let peer = "127.0.0.1:8771";
     let expected =
         json!({"status": "restored", "data_dir": data, "peer_addr": peer, "rev": rev, "jobs": 2});
-    assert_eq!(said, expected);
+    assert_eq!(response, expected);
     assert!(rev > 1 << 42);
 
     let new = Server::start(&user, &user.path("new"));

@@ -19,14 +19,14 @@ fn a_command_runs_as_a_job_on_the_server_that_answers() {
     let server = Server::start(&user, &user.path("data"));
     user.set("QUEUE_ADDR", &server.address);
     let script = "echo out; echo err >&2; echo $QUEUE_WORK_ID $QUEUE_ATTEMPT; cat";
-    let said = user.queue(&["run", "--", "sh", "-c", script]);
-    assert_eq!(said.code, Some(0), "{}", said.stderr);
-    let lines: Vec<_> = said.stdout.lines().collect();
+    let output = user.queue(&["run", "--", "sh", "-c", script]);
+    assert_eq!(output.code, Some(0), "{}", output.stderr);
+    let lines: Vec<_> = output.stdout.lines().collect();
     assert_eq!(lines[0], "out");
     let (id, attempt) = lines[1].split_once(' ').unwrap();
     assert_eq!(attempt, "1");
-    assert!(said.stderr.starts_with("err\n"), "{}", said.stderr);
-    let summary = said.stderr.lines().last().unwrap();
+    assert!(output.stderr.starts_with("err\n"), "{}", output.stderr);
+    let summary = output.stderr.lines().last().unwrap();
     assert!(summary.starts_with(&format!("job {id} completed in ")), "{summary}");
     assert!(summary.ends_with("(attempt 1, exit 0)"), "{summary}");
     let job = user.queue(&["get", id, "-o", "json"]).with_code(0);
@@ -45,10 +45,14 @@ fn without_a_server_the_process_is_one_and_leaves_nothing_behind() {
     let home = || std::fs::read_dir(user.home.path()).unwrap().count();
     let nobody = ["--addr", "http://127.0.0.1:1"];
     for (script, code, how) in [("exit 0", 0, "completed"), ("exit 3", 3, "failed")] {
-        let said = user.queue(&[&["run"], &nobody[..], &["--", "sh", "-c", script]].concat());
-        assert_eq!(said.code, Some(code), "{}", said.stderr);
-        assert!(said.stderr.contains(how), "{}", said.stderr);
-        assert!(said.stderr.contains("no server answers at http://127.0.0.1:1"), "{}", said.stderr);
+        let output = user.queue(&[&["run"], &nobody[..], &["--", "sh", "-c", script]].concat());
+        assert_eq!(output.code, Some(code), "{}", output.stderr);
+        assert!(output.stderr.contains(how), "{}", output.stderr);
+        assert!(
+            output.stderr.contains("no server answers at http://127.0.0.1:1"),
+            "{}",
+            output.stderr
+        );
         assert_eq!(home(), 0, "the temporary folder is gone");
     }
     let missing = user.queue(&[&["run"], &nobody[..], &["--", "/nonexistent"]].concat());
@@ -60,12 +64,12 @@ fn without_a_server_the_process_is_one_and_leaves_nothing_behind() {
 fn a_named_directory_keeps_the_history_of_what_ran() {
     let user = User::new();
     let data = user.path("kept").display().to_string();
-    let said = user.queue(&["run", "--data-dir", &data, "--", "sh", "-c", "echo $QUEUE_WORK_ID"]);
-    let id = said.with_code(0);
+    let output = user.queue(&["run", "--data-dir", &data, "--", "sh", "-c", "echo $QUEUE_WORK_ID"]);
+    let id = output.with_code(0);
     let script = format!("\"$0\" get {id}");
     let queue = env!("CARGO_BIN_EXE_queue");
-    let said = user.queue(&["run", "--data-dir", &data, "--", "sh", "-c", &script, queue]);
-    assert_eq!(said.with_code(0), format!("{id} completed"));
+    let output = user.queue(&["run", "--data-dir", &data, "--", "sh", "-c", &script, queue]);
+    assert_eq!(output.with_code(0), format!("{id} completed"));
 }
 
 #[test]
@@ -91,8 +95,8 @@ fn ends_with_all_that_it_started(by: Signal) {
     );
     let running = user.command(&["run", "--", "sh", "-c", &script]).spawn().unwrap();
     assert!(until(TIMEOUT, || mark.exists()));
-    let said = std::fs::read_to_string(&mark).unwrap();
-    let (id, grandchild) = said.trim().split_once(' ').unwrap();
+    let message = std::fs::read_to_string(&mark).unwrap();
+    let (id, grandchild) = message.trim().split_once(' ').unwrap();
     signal(&running, by);
     // It ends only when the pipe is closed, which the grandchild holds too.
     assert_eq!(finish(running).code, Some(130));
@@ -116,9 +120,9 @@ fn an_interrupted_command_keeps_its_lease_while_it_cleans_up() {
     let running = user.command(&words).spawn().unwrap();
     assert!(until(TIMEOUT, || mark.exists()));
     signal(&running, Signal::INT);
-    let said = finish(running);
-    assert_eq!(said.code, Some(130), "{}", said.stderr);
-    assert!(said.stderr.contains("failed in "), "{}", said.stderr);
+    let output = finish(running);
+    assert_eq!(output.code, Some(130), "{}", output.stderr);
+    assert!(output.stderr.contains("failed in "), "{}", output.stderr);
 }
 
 #[test]
@@ -135,9 +139,9 @@ fn a_cancelled_job_ends_its_command() {
     assert!(until(TIMEOUT, || mark.exists()));
     let id = std::fs::read_to_string(&mark).unwrap();
     user.queue(&["cancel", id.trim()]).with_code(0);
-    let said = finish(running);
-    assert_eq!(said.code, Some(4), "{}", said.stderr);
-    assert!(said.stderr.contains("was cancelled"), "{}", said.stderr);
+    let output = finish(running);
+    assert_eq!(output.code, Some(4), "{}", output.stderr);
+    assert!(output.stderr.contains("was cancelled"), "{}", output.stderr);
 }
 
 #[test]
@@ -152,9 +156,9 @@ fn a_command_whose_server_is_gone_ends_with_its_lease() {
     let running = user.command(&words).spawn().unwrap();
     assert!(until(TIMEOUT, || mark.exists()));
     drop(server);
-    let said = finish(running);
-    assert_eq!(said.code, Some(4), "{}", said.stderr);
-    assert!(said.stderr.contains("lost its lease"), "{}", said.stderr);
+    let output = finish(running);
+    assert_eq!(output.code, Some(4), "{}", output.stderr);
+    assert!(output.stderr.contains("lost its lease"), "{}", output.stderr);
 }
 
 // Situation: the server is gone when the command ends, and is back later than a call has patience for. Claim: the
@@ -178,15 +182,15 @@ fn a_job_is_settled_as_soon_as_a_server_is_back() {
     let port = server.port;
     drop(server);
     std::fs::write(&go, "").unwrap();
-    let said = || std::fs::read_to_string(&log).unwrap();
-    assert!(until(TIMEOUT, || said().contains("trying again")), "{}", said());
+    let describe = || std::fs::read_to_string(&log).unwrap();
+    assert!(until(TIMEOUT, || describe().contains("trying again")), "{}", describe());
     let listen = format!("127.0.0.1:{port}");
     let words = ["serve", "--listen", &listen, "--data-dir", &data, "--node-id", "n1"];
     let _server = Server::spawn(&user, port, &words);
     finish(running).with_code(0);
     let id = std::fs::read_to_string(&mark).unwrap();
     let id = id.trim();
-    assert!(said().contains(&format!("job {id} completed in ")), "{}", said());
+    assert!(describe().contains(&format!("job {id} completed in ")), "{}", describe());
     assert_eq!(user.queue(&["get", id]).with_code(0), format!("{id} completed"));
 }
 
@@ -197,7 +201,7 @@ fn a_job_is_settled_as_soon_as_a_server_is_back() {
 fn an_interrupt_ends_it_before_its_job_is_claimed() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = format!("http://{}", listener.local_addr().unwrap());
-    let (asked, is_asked) = mpsc::channel();
+    let (requested, is_asked) = mpsc::channel();
     // Ends with the test's process.
     thread::spawn(move || {
         let mut unanswered = vec![];
@@ -210,7 +214,7 @@ fn an_interrupt_ends_it_before_its_job_is_claimed() {
                 write!(stream, "{head}: {}\r\n\r\n{health}", health.len()).unwrap();
             } else {
                 unanswered.push(stream);
-                let _ = asked.send(());
+                let _ = requested.send(());
             }
         }
     });
@@ -219,8 +223,8 @@ fn an_interrupt_ends_it_before_its_job_is_claimed() {
     let running = user.command(&words).stdout(Stdio::null()).spawn().unwrap();
     is_asked.recv_timeout(TIMEOUT).unwrap();
     signal(&running, Signal::INT);
-    let said = finish(running);
-    assert_eq!((said.code, said.stderr.as_str()), (Some(130), "error: interrupted\n"));
+    let output = finish(running);
+    assert_eq!((output.code, output.stderr.as_str()), (Some(130), "error: interrupted\n"));
     assert!(!user.path("ran").exists());
 }
 

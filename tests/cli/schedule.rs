@@ -52,12 +52,12 @@ fn a_time_that_may_have_been_meant_otherwise_gets_a_hint() {
         ("* * * * * *", "the first one counts seconds"),
         ("*/90 * * * *", "`*/90` in the field `minute` means only 0"),
     ] {
-        let said = user.queue(&["schedule", "set", "a", "--paused", "--cron", cron]);
-        assert_eq!(said.code, Some(0), "{}", said.stderr);
+        let output = user.queue(&["schedule", "set", "a", "--paused", "--cron", cron]);
+        assert_eq!(output.code, Some(0), "{}", output.stderr);
         assert!(
-            said.stderr.contains(hint) && said.stderr.is_empty() == hint.is_empty(),
+            output.stderr.contains(hint) && output.stderr.is_empty() == hint.is_empty(),
             "{}",
-            said.stderr
+            output.stderr
         );
     }
 }

@@ -39,7 +39,11 @@ pub(crate) fn piped(user: &User, words: &[&str], input: &[u8]) -> CommandOutput 
 fn assert_private(directory: &Path) {
     assert_eq!(directory.metadata().unwrap().mode() & 0o777, 0o700, "{}", directory.display());
     for folder in ["log", "snapshots", "payloads", "archive"].map(|name| directory.join(name)) {
-        assert!(!folder.metadata().is_ok_and(|it| it.mode() & 0o077 != 0), "{}", folder.display());
+        assert!(
+            !folder.metadata().is_ok_and(|metadata| metadata.mode() & 0o077 != 0),
+            "{}",
+            folder.display()
+        );
     }
 }
 
@@ -59,9 +63,9 @@ fn a_secret_in_place_of_its_file_is_refused_and_not_printed() {
         for secret in [format!("{key}\n"), format!("# The cluster key.\n{key}\n"), pem.clone()] {
             let mut user = User::new();
             user.set(variable, &secret);
-            let said = user.queue(words).stderr(2);
-            assert!(said.contains("must be the name of a file"), "{variable}: {said}");
-            assert!(!secret.lines().any(|line| said.contains(line)), "{variable}: {said}");
+            let message = user.queue(words).stderr(2);
+            assert!(message.contains("must be the name of a file"), "{variable}: {message}");
+            assert!(!secret.lines().any(|line| message.contains(line)), "{variable}: {message}");
         }
     }
     let mut user = User::new();
@@ -88,18 +92,20 @@ fn status_and_metrics_warn_before_an_outage() {
     };
     let [reader, mailer, _] = [("reader", "90d"), ("mailer", "50m"), ("unused", "50m")]
         .map(|(name, end)| create(name, end));
-    let troubles = || {
+    let problems = || {
         let words =
             ["status", "-o", "json", "--config", "/dev/null", "--access-token-file", &reader];
         let status: Value = serde_json::from_str(&user.queue(&words).with_code(0)).unwrap();
         let all = status["troubles"].as_array().unwrap().iter();
-        all.map(|it| format!("{} {}", it["code"], it["text"])).collect::<Vec<_>>().join("\n")
+        all.map(|value| format!("{} {}", value["code"], value["text"]))
+            .collect::<Vec<_>>()
+            .join("\n")
     };
     let await_trouble = |code: &str, part: &str| {
-        let is_there = || troubles().lines().any(|it| it.contains(code) && it.contains(part));
-        assert!(until(TIMEOUT, is_there), "{code}, {part}: {}", troubles());
+        let is_there = || problems().lines().any(|line| line.contains(code) && line.contains(part));
+        assert!(until(TIMEOUT, is_there), "{code}, {part}: {}", problems());
     };
-    assert_eq!(troubles(), "");
+    assert_eq!(problems(), "");
     user.queue(&["status", "--access-token-file", &mailer]).with_code(0);
     await_trouble("token_expiring", "soon: mailer in ");
 
@@ -136,7 +142,7 @@ fn status_and_metrics_warn_before_an_outage() {
         user.write(file, &right);
     }
     user.queue(&["token", "revoke", "mailer"]).with_code(0);
-    assert!(until(TIMEOUT, || troubles().is_empty()), "{}", troubles());
+    assert!(until(TIMEOUT, || problems().is_empty()), "{}", problems());
 }
 
 // Situation: all that is left of a closed cluster is a compressed backup. Claim: it is restored from a pipe, doesn't start without a
@@ -169,30 +175,34 @@ fn a_closed_backup_needs_a_key_and_says_what_a_new_one_means() {
         (b"\x28\xb5\x2f\xfd", "zstd -dc"),
         (b"", "isn't a backup"),
     ] {
-        let said = restore(&user, "-", "new", input).stderr(1);
-        assert!(said.contains(fault), "{said}");
+        let message = restore(&user, "-", "new", input).stderr(1);
+        assert!(message.contains(fault), "{message}");
     }
     assert_eq!(fs::read_dir(user.home.path()).unwrap().count(), 1, "nothing is left behind");
     restore(&user, "/dev/stdin", "plain", backup).with_code(0);
-    let said = restore(&user, "-", "new", &packed);
-    assert!(said.code == Some(0) && said.stderr.contains("without `cluster_key_file`"), "{said:?}");
+    let output = restore(&user, "-", "new", &packed);
+    assert!(
+        output.code == Some(0) && output.stderr.contains("without `cluster_key_file`"),
+        "{output:?}"
+    );
     assert_private(&user.path("new"));
     let listen = two_ports().to_string();
-    let said = user.queue(&["serve", "--data-dir", "new", "--listen", &listen]).stderr(2);
-    assert!(said.contains("error: cluster_key_file: is required"), "{said}");
+    let message = user.queue(&["serve", "--data-dir", "new", "--listen", &listen]).stderr(2);
+    assert!(message.contains("error: cluster_key_file: is required"), "{message}");
 
     user.set("QUEUE_CLUSTER_KEY_FILE", &user.write("new.key", &"7a".repeat(32)));
-    let said = restore(&user, "backup.gz", "unpacked", b"").stderr;
+    let message = restore(&user, "backup.gz", "unpacked", b"").stderr;
     assert!(
-        said.contains("`queue token repin --ca-file new.pem`") && !said.contains(&token[..11]),
-        "{said}"
+        message.contains("`queue token repin --ca-file new.pem`")
+            && !message.contains(&token[..11]),
+        "{message}"
     );
     let new = Server::start(&user, &user.path("new"));
     user.write("new.pem", &user.queue(&["ca"]).with_code(0));
     user.set("QUEUE_ADDR", &new.address);
     user.set("QUEUE_ACCESS_TOKEN", &token);
     let token = user.queue(&["token", "repin", "--ca-file", "new.pem"]).with_code(0);
-    assert!(said.contains(&token[..11]), "{said}");
+    assert!(message.contains(&token[..11]), "{message}");
     user.set("QUEUE_ACCESS_TOKEN", &token);
     user.queue(&["get", "kept"]).with_code(0);
 }
@@ -205,10 +215,10 @@ fn close_is_refused_while_a_restart_may_hide_callers() {
     user.queue(&["add", "--addr", &open.address]).with_code(0);
     assert_eq!(open.terminate(), Some(0));
     let _server = closed("", &mut user);
-    let said = user.queue(&["close"]).stderr(4);
+    let message = user.queue(&["close"]).stderr(4);
     assert!(
-        said.contains("since their last restart: n1 for ") && said.contains("--force"),
-        "{said}"
+        message.contains("since their last restart: n1 for ") && message.contains("--force"),
+        "{message}"
     );
     user.queue(&["close", "--force"]).with_code(0);
 }
@@ -248,9 +258,9 @@ fn root_restores_for_the_owner_and_a_start_names_another() {
             &two_ports().to_string(),
         ]);
         serve.env_clear().current_dir(user.home.path()).uid(NOBODY).gid(NOBODY);
-        let said = finish(serve.stderr(Stdio::piped()).spawn().unwrap()).stderr(2);
-        assert!(said.contains(&format!("{of_root} belongs to the user root")), "{said}");
-        assert!(said.contains("chown -R") && !said.contains("--data-dir"), "{said}");
+        let message = finish(serve.stderr(Stdio::piped()).spawn().unwrap()).stderr(2);
+        assert!(message.contains(&format!("{of_root} belongs to the user root")), "{message}");
+        assert!(message.contains("chown -R") && !message.contains("--data-dir"), "{message}");
     }
 }
 
@@ -269,8 +279,8 @@ fn what_a_script_reports_about_its_job_is_stored_without_secrets() {
     ] {
         let job = user.queue(&["claim"]).with_code(0);
         user.queue(&[command, &job, flag, text]).with_code(0);
-        let shown = user.queue(&["get", "a", "-o", "json"]).with_code(0);
-        assert!(shown.contains(stored) && !shown.contains("made-up-key"), "{shown}");
+        let text = user.queue(&["get", "a", "-o", "json"]).with_code(0);
+        assert!(text.contains(stored) && !text.contains("made-up-key"), "{text}");
         if command == "heartbeat" {
             user.queue(&["release", &job]).with_code(0);
         }

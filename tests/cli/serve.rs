@@ -29,12 +29,12 @@ fn refusal(user: &User, words: &[&str]) -> String {
 fn a_node_tells_systemd_when_it_answers_and_when_it_stops() {
     let mut user = User::new();
     let path = user.path("notify");
-    let told = std::os::unix::net::UnixDatagram::bind(&path).unwrap();
-    told.set_read_timeout(Some(TIMEOUT)).unwrap();
+    let unix_datagram = std::os::unix::net::UnixDatagram::bind(&path).unwrap();
+    unix_datagram.set_read_timeout(Some(TIMEOUT)).unwrap();
     let hear = || {
-        let mut said = [0; 256];
-        let length = told.recv(&mut said).unwrap();
-        String::from_utf8_lossy(&said[..length]).trim().to_owned()
+        let mut message = [0; 256];
+        let length = unix_datagram.recv(&mut message).unwrap();
+        String::from_utf8_lossy(&message[..length]).trim().to_owned()
     };
     user.set("NOTIFY_SOCKET", &path.display().to_string());
     let port = two_ports();
@@ -172,8 +172,8 @@ fn a_port_that_was_taken_for_the_other_is_named() {
         assert!(status.contains(&reason), "{status}");
     }
     let address = format!("http://127.0.0.1:{}", first.port + 1);
-    let said = user.queue(&["status", "--addr", &address, "--timeout", "1s"]);
-    assert!(said.code != Some(0), "{said:?}");
+    let output = user.queue(&["status", "--addr", &address, "--timeout", "1s"]);
+    assert!(output.code != Some(0), "{output:?}");
     let is_logged = || first.log(&user).contains("it sent HTTP to the port for other servers");
     assert!(until(TIMEOUT, is_logged), "{}", first.log(&user));
 }
@@ -255,13 +255,13 @@ fn one_cluster_file_starts_three_nodes_and_one_may_die() {
     // A leader that stalls is replaced, and for a moment there is none.
     let mut leader = String::new();
     let is_known = until(TIMEOUT, || {
-        let said = user.queue(&["leader", "--addr", &all]);
-        said.stdout.trim().clone_into(&mut leader);
-        said.code == Some(0)
+        let output = user.queue(&["leader", "--addr", &all]);
+        output.stdout.trim().clone_into(&mut leader);
+        output.code == Some(0)
     });
     assert!(is_known, "no server knows a leader");
-    let place: usize = leader.trim_start_matches('n').parse().unwrap();
-    drop(servers.remove(place - 1));
+    let position: usize = leader.trim_start_matches('n').parse().unwrap();
+    drop(servers.remove(position - 1));
     // One command, no retry of its caller's: the address that is gone costs a step, the election a wait.
     assert_eq!(user.queue(&["add", "--id", "b", "--addr", &all]).with_code(0), "b");
     let is_replaced = until(TIMEOUT, || {
@@ -305,8 +305,9 @@ fn a_stopping_server_serves_the_requests_that_arrived_during_a_stall() {
     server.signal(Signal::TERM);
     assert!(until(TIMEOUT, || {
         let asked_at = Instant::now();
-        let is_open =
-            ask(&probe).split_once("200 OK").is_some_and(|it| !it.1.contains("connection: close"));
+        let is_open = ask(&probe)
+            .split_once("200 OK")
+            .is_some_and(|entry| !entry.1.contains("connection: close"));
         if is_open {
             was_open_at = asked_at;
         }

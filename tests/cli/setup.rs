@@ -12,7 +12,7 @@ use crate::{
 fn each_mistake_in_the_list_of_servers_is_told_with_the_way_out() {
     let user = User::new();
     // Each list is refused before anything is dialled, whatever addresses the machine of the test has.
-    for (servers, told) in [
+    for (servers, reported) in [
         (&[][..], "--alone"),
         (&["127.0.0.2"], "at least 3 servers"),
         (&["127.0.0.2", "127.0.0.3"], "two servers stop when either"),
@@ -24,7 +24,7 @@ fn each_mistake_in_the_list_of_servers_is_told_with_the_way_out() {
     ] {
         let words = [&["setup", "--dir", "settings"], servers].concat();
         let stderr = user.queue(&words).stderr(2);
-        assert!(stderr.contains(told), "{servers:?}: {stderr}");
+        assert!(stderr.contains(reported), "{servers:?}: {stderr}");
         assert!(!user.path("settings").exists(), "nothing is written");
     }
 }
@@ -33,12 +33,12 @@ fn each_mistake_in_the_list_of_servers_is_told_with_the_way_out() {
 fn settings_are_complete_and_replaced_only_on_request() {
     let user = User::new();
     let setup = ["setup", "--alone", "--dir", "settings"];
-    let said = user.queue(&setup).with_code(0);
+    let message = user.queue(&setup).with_code(0);
     let file = user.path("settings/config.toml");
     let command = format!("start it queue serve --config {}", file.display());
-    assert!(said.contains(&command), "{said}");
-    let shown = user.queue(&["serve", "--config", "settings/config.toml", "--print-config"]);
-    assert!(shown.with_code(0).contains("listen 127.0.0.1:8770"));
+    assert!(message.contains(&command), "{message}");
+    let output = user.queue(&["serve", "--config", "settings/config.toml", "--print-config"]);
+    assert!(output.with_code(0).contains("listen 127.0.0.1:8770"));
     let mode = std::fs::metadata(&file).unwrap().permissions().mode();
     assert_eq!(mode & 0o777, 0o644);
 
@@ -106,8 +106,12 @@ fn piped_keys_are_used_on_every_server_or_refused() {
     let written = |folder: &str| std::fs::read_to_string(user.path(folder).join("cluster.key"));
     let (one, other) = ("5e".repeat(32), "7a".repeat(32));
     for own in ["127.0.0.11", "127.0.0.12"] {
-        let said = setup(own, own, &one[1..]).stderr(2);
-        assert!(said.contains("isn't a key") && !said.contains(&one[1..]) && written(own).is_err());
+        let message = setup(own, own, &one[1..]).stderr(2);
+        assert!(
+            message.contains("isn't a key")
+                && !message.contains(&one[1..])
+                && written(own).is_err()
+        );
         let both = format!("# The keys.\n\n{one}\r\n# New.\n{other}");
         setup(own, own, &both).with_code(0);
         setup(own, own, &both).with_code(0);
@@ -133,6 +137,9 @@ fn a_script_on_stdin_is_not_taken_for_a_key() {
     );
     let script = std::fs::File::open(user.write("script", &script)).unwrap();
     let mut shell = std::process::Command::new("sh");
-    let said = shell.env_clear().current_dir(user.home.path()).stdin(script).output().unwrap();
-    assert!(said.stdout.ends_with(b"the end\n") && user.path("d/cluster.key").exists(), "{said:?}");
+    let output = shell.env_clear().current_dir(user.home.path()).stdin(script).output().unwrap();
+    assert!(
+        output.stdout.ends_with(b"the end\n") && user.path("d/cluster.key").exists(),
+        "{output:?}"
+    );
 }

@@ -93,9 +93,9 @@ fn a_script_resumes_after_its_waits_on_a_closed_cluster() {
     let flags = ["--workflow", "--slots", "2", "--access-token-file", &token];
     let worker = worker(&user, &flags, script);
     until_written(&user, "log", "job j released");
-    let shown = queue(&user, "get j");
+    let text = queue(&user, "get j");
     for line in ["a: 2 bytes", "ok & go: waiting for a message (ok & go)\n"] {
-        assert!(shown.contains(line) && !shown.contains("ready"), "{line}: {shown}");
+        assert!(text.contains(line) && !text.contains("ready"), "{line}: {text}");
     }
     assert!(user.queue(&["wake", "j"]).stderr(4).contains("isn't sleeping"));
     let removed = user.queue(&["signal", "j", "go", "--value", "-7"]).stderr(2);
@@ -428,8 +428,8 @@ fn queue_run_waits_and_retries_in_the_process_and_restarts() {
         queue continue-as-new --state 6",
     );
     let user = User::new();
-    let said = user.queue(&["run", "--data-dir", "data", "--", "sh", "-c", &script]);
-    assert_eq!((&*said.with_code(0), &*read(&user, "ran")), ("once\n5\n6", "aa"));
+    let output = user.queue(&["run", "--data-dir", "data", "--", "sh", "-c", &script]);
+    assert_eq!((&*output.with_code(0), &*read(&user, "ran")), ("once\n5\n6", "aa"));
 }
 
 #[test]
@@ -448,8 +448,8 @@ fn queue_run_stops_a_script_whose_call_has_no_outcome() {
             "`wait` for its background jobs",
         ),
     ] {
-        let said = user.queue(&["run", "--", "sh", "-c", &with_prelude(script)]).stderr(code);
-        assert!(said.contains(error) && !user.path("past").exists(), "{script}: {said}");
+        let message = user.queue(&["run", "--", "sh", "-c", &with_prelude(script)]).stderr(code);
+        assert!(message.contains(error) && !user.path("past").exists(), "{script}: {message}");
     }
 }
 

@@ -41,13 +41,13 @@ impl Terminal {
     }
 
     /// Waits for this text, after the last text or key.
-    pub(crate) fn wait_for(&mut self, wanted: &str) {
+    pub(crate) fn wait_for(&mut self, expected: &str) {
         let deadline = std::time::Instant::now() + TIMEOUT;
-        while !self.unread.contains(wanted) {
+        while !self.unread.contains(expected) {
             let more = self.output.recv_timeout(deadline - std::time::Instant::now());
-            self.unread += &more.unwrap_or_else(|_| panic!("{wanted}: {}", self.unread));
+            self.unread += &more.unwrap_or_else(|_| panic!("{expected}: {}", self.unread));
         }
-        self.unread = self.unread.split_once(wanted).unwrap().1.to_owned();
+        self.unread = self.unread.split_once(expected).unwrap().1.to_owned();
     }
 
     pub(crate) fn press(&mut self, key: &str) {

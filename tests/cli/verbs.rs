@@ -54,10 +54,10 @@ fn the_readme_adds_claims_and_completes_a_job() {
     let (_, rest) = include_str!("../../README.md").split_once("<!-- verbs -->\n```sh\n").unwrap();
     let (script, _) = rest.split_once("```").unwrap();
     let printed = shell(&user, &server, script).with_code(0);
-    let shown = job(&user, printed.lines().next().unwrap());
-    assert_eq!(shown["queue"], "mail");
-    assert_eq!(shown["payload"], json!({"to": "a"}));
-    assert_eq!(shown["state"], "completed");
+    let response = job(&user, printed.lines().next().unwrap());
+    assert_eq!(response["queue"], "mail");
+    assert_eq!(response["payload"], json!({"to": "a"}));
+    assert_eq!(response["state"], "completed");
 }
 
 #[test]
@@ -126,7 +126,7 @@ fn each_flag_of_add_reaches_its_field() {
     let words = ["add", "mail", "--payload", "{\"n\": 1}", "--type", "t", "--id", "j"];
     let more = ["--priority", "7", "--lease", "90s", "--max-attempts", "9", "--after", "first"];
     user.queue(&[&words[..], &more].concat()).with_code(0);
-    let shown = job(&user, "j");
+    let response = job(&user, "j");
     for (field, value) in [
         ("queue", json!("mail")),
         ("payload", json!({"n": 1})),
@@ -137,7 +137,7 @@ fn each_flag_of_add_reaches_its_field() {
         ("depends_on", json!(["first"])),
         ("state", json!("blocked")),
     ] {
-        assert_eq!(shown[field], value, "{field}");
+        assert_eq!(response[field], value, "{field}");
     }
     assert_eq!(job(&user, "first")["state"], "scheduled");
 }
@@ -185,7 +185,7 @@ fn claim_waits_for_a_job_that_is_not_there_yet() {
 fn the_verbs_of_a_holder_take_an_id_and_a_token() {
     let (user, _server) = user_and_server();
     user.queue(&["add", "--id", "j", "--max-attempts", "9"]).with_code(0);
-    for (verb, extra, said) in [
+    for (verb, extra, message) in [
         ("heartbeat", &["--lease", "1h", "--progress", "{\"at\": 1}"][..], "extended"),
         ("release", &[], "released"),
         ("fail", &["--error", "boom", "--retry-in", "1ms"], "retrying"),
@@ -193,14 +193,17 @@ fn the_verbs_of_a_holder_take_an_id_and_a_token() {
     ] {
         let token = claim(&user, &["--wait", "20s"])["token"].to_string();
         let words = [&[verb, "j", "--token", &token], extra].concat();
-        assert_eq!(user.queue(&words).with_code(0), said);
+        assert_eq!(user.queue(&words).with_code(0), message);
         if verb == "heartbeat" {
             user.queue(&["release", "j", "--token", &token]).with_code(0);
         }
         user.queue(&[verb, "j"]).stderr(2);
     }
-    let shown = job(&user, "j");
-    assert_eq!((&shown["result"], &shown["progress"]), (&json!({"ok": 1}), &json!({"at": 1})));
+    let response = job(&user, "j");
+    assert_eq!(
+        (&response["result"], &response["progress"]),
+        (&json!({"ok": 1}), &json!({"at": 1}))
+    );
 }
 
 #[test]

@@ -131,8 +131,8 @@ impl Drop for WorkerProcess {
 /// Waits until a file contains this text.
 #[track_caller]
 fn says(path: &Path, what: &str) {
-    let said = || fs::read_to_string(path).unwrap();
-    assert!(until(TIMEOUT, || said().contains(what)), "not said: {what}: {}", said());
+    let describe = || fs::read_to_string(path).unwrap();
+    assert!(until(TIMEOUT, || describe().contains(what)), "not said: {what}: {}", describe());
 }
 
 #[test]
@@ -147,9 +147,9 @@ fn each_job_runs_the_command_with_its_payload_and_the_last_json_line_is_its_resu
     let (a, b) = (site.until("a", "completed"), site.until("b", "completed"));
     assert_eq!(a["result"], json!({"p": {"n": 1}, "env": "1 work t w1"}));
     assert_eq!(b["result"], json!({"p": [2], "env": "1 work default w1"}));
-    let said = worker.terminate();
-    assert!(said.stderr.contains("job a completed"), "{}", said.stderr);
-    let stdout = said.with_code(0);
+    let output = worker.terminate();
+    assert!(output.stderr.contains("job a completed"), "{}", output.stderr);
+    let stdout = output.with_code(0);
     assert!(stdout.contains("ran a\n") && stdout.contains("ran b\n"), "{stdout}");
 }
 
@@ -188,9 +188,9 @@ fn what_this_machine_cannot_run_is_given_back_and_counts_for_nothing() {
     let script = site.user.write("not-executable", "");
     assert_eq!(site.user.queue(&["worker", "--", &script]).code, Some(126));
     assert_eq!(site.job("a")["attempts"], json!([]), "nothing was claimed");
-    let (worker, said) = site.heard_worker(&["--no-gossip", "--slots", "2"], "pyhton x.py");
-    says(&said, "this machine cannot run the command: ");
-    says(&said, "pyhton");
+    let (worker, output_path) = site.heard_worker(&["--no-gossip", "--slots", "2"], "pyhton x.py");
+    says(&output_path, "this machine cannot run the command: ");
+    says(&output_path, "pyhton");
     for id in ["a", "b"] {
         let is_back = || site.job(id)["attempts"][0]["end"] == "released";
         assert!(until(TIMEOUT, is_back), "{}", site.job(id));
@@ -307,15 +307,15 @@ fn what_a_command_did_while_no_server_was_there_is_settled_when_one_is_back() {
     let go = site.user.path("go").display().to_string();
     let started = site.user.path("started").display().to_string();
     let script = format!("touch {started}; until [ -e {go} ]; do sleep 0.02; done; echo 1");
-    let (worker, said) = site.heard_worker(&["--no-gossip", "--drain", "1ms"], &script);
+    let (worker, output_path) = site.heard_worker(&["--no-gossip", "--drain", "1ms"], &script);
     site.written("started");
     let Fixture { user, server } = site;
     let port = server.port;
     drop(server);
     fs::write(&go, "").unwrap();
-    says(&said, "job a has completed, but no server has accepted that yet");
+    says(&output_path, "job a has completed, but no server has accepted that yet");
     worker.signal(Signal::TERM);
-    says(&said, "taking no new jobs");
+    says(&output_path, "taking no new jobs");
     let (listen, data) = (format!("127.0.0.1:{port}"), user.path("data").display().to_string());
     let words = ["serve", "--listen", &listen, "--data-dir", &data, "--node-id", "n1"];
     let server = Server::spawn(&user, port, &words);
@@ -336,7 +336,7 @@ fn a_worker_outlasts_the_day_on_which_access_tokens_are_switched_on() {
     let token = user.write("token", "stale-0123456789abcdef\n");
     user.set("QUEUE_ACCESS_TOKEN_FILE", &token);
     let site = Fixture { user, server };
-    let (worker, said) = site.heard_worker(&["--no-gossip"], "exit 0");
+    let (worker, output_path) = site.heard_worker(&["--no-gossip"], "exit 0");
     site.add("a", &[]);
     site.until("a", "completed");
     let Fixture { user, server } = site;
@@ -346,7 +346,7 @@ fn a_worker_outlasts_the_day_on_which_access_tokens_are_switched_on() {
     let (listen, data) = (format!("127.0.0.1:{port}"), user.path("data").display().to_string());
     let words = ["serve", "--listen", &listen, "--data-dir", &data, "--node-id", "n1"];
     let server = Server::spawn(&user, port, &[&words[..], &["--access-file", &access]].concat());
-    says(&said, "access token");
+    says(&output_path, "access token");
     user.write("token", "work-0123456789abcdef\n");
     let site = Fixture { user, server };
     site.server.await_leader(&site.user);
@@ -416,12 +416,12 @@ fn sigterm_lets_what_runs_finish_and_claims_no_more() {
     let go = site.user.path("go").display().to_string();
     let started = site.user.path("started").display().to_string();
     let script = format!("touch {started}; until [ -e {go} ]; do sleep 0.02; done; echo 1");
-    let (worker, said) = site.heard_worker(&["--slots", "2", "--no-gossip"], &script);
+    let (worker, output_path) = site.heard_worker(&["--slots", "2", "--no-gossip"], &script);
     site.written("started");
     // It has a place left, for which it waits.
     site.claims_wait(1);
     worker.signal(Signal::TERM);
-    says(&said, "taking no new jobs");
+    says(&output_path, "taking no new jobs");
     site.claims_wait(0);
     site.add("b", &[]);
     fs::write(&go, "").unwrap();
@@ -430,7 +430,7 @@ fn sigterm_lets_what_runs_finish_and_claims_no_more() {
     // A call that calls the claim back may be granted it for a moment, and gives it back.
     let b = site.job("b");
     assert_eq!(b["state"], "pending", "{b}");
-    let started = fs::read_to_string(&said).unwrap();
+    let started = fs::read_to_string(&output_path).unwrap();
     assert!(!started.contains("job b"), "{started}");
 }
 
@@ -466,10 +466,10 @@ fn a_terminal_that_closes_lets_what_runs_finish_however_often_it_says_so() {
     let go = site.user.path("go").display().to_string();
     let started = site.user.path("started").display().to_string();
     let script = format!("touch {started}; until [ -e {go} ]; do sleep 0.02; done");
-    let (worker, said) = site.heard_worker(&["--no-gossip"], &script);
+    let (worker, output_path) = site.heard_worker(&["--no-gossip"], &script);
     site.written("started");
     worker.signal(Signal::HUP);
-    says(&said, "taking no new jobs");
+    says(&output_path, "taking no new jobs");
     worker.signal(Signal::HUP);
     fs::write(&go, "").unwrap();
     worker.ended().with_code(0);
@@ -481,15 +481,15 @@ fn a_terminal_that_closes_lets_what_runs_finish_however_often_it_says_so() {
 fn a_worker_can_be_stopped_while_no_server_answers() {
     let site = Fixture::start();
     site.add("a", &["--lease", "1h"]);
-    let (worker, said) = site.heard_worker(&["--no-gossip"], &site.long("pid"));
+    let (worker, output_path) = site.heard_worker(&["--no-gossip"], &site.long("pid"));
     let pid = site.written("pid");
     drop(site.server);
     worker.signal(Signal::TERM);
-    says(&said, "taking no new jobs");
+    says(&output_path, "taking no new jobs");
     worker.signal(Signal::TERM);
     worker.ended().with_code(0);
     assert!(has_ended(&pid));
-    says(&said, "job a was not released in time");
+    says(&output_path, "job a was not released in time");
 }
 
 #[test]
@@ -547,9 +547,9 @@ fn a_wait_shows_the_failed_attempts_of_its_job() {
     site.add("a", &[]);
     let job = site.user.queue(&["claim", "--worker", "w"]).with_code(0);
     site.user.queue(&["fail", &job, "--error", "no database", "--retry-in", "1h"]).with_code(0);
-    let said = site.user.queue(&["get", "a", "--wait=1500ms"]).stderr;
+    let message = site.user.queue(&["get", "a", "--wait=1500ms"]).stderr;
     let warning = "warning: job a: attempt 1 of 25 failed: no database; the next is due in ";
-    assert_eq!(said.matches(warning).count(), 1, "{said}");
+    assert_eq!(message.matches(warning).count(), 1, "{message}");
 }
 
 #[test]
@@ -586,9 +586,9 @@ fn a_later_worker_of_the_same_name_takes_over_and_the_earlier_one_ends() {
     let later = site.worker(&["--worker", "w", "--no-gossip"], "exit 0");
     let job = site.until("a", "completed");
     assert_eq!(job["attempts"][0]["end"], "worker_down", "{job}");
-    let said = earlier.ended();
-    assert_eq!(said.code, Some(4), "{}", said.stderr);
-    assert!(said.stderr.contains("another worker has taken over as w"), "{}", said.stderr);
+    let output = earlier.ended();
+    assert_eq!(output.code, Some(4), "{}", output.stderr);
+    assert!(output.stderr.contains("another worker has taken over as w"), "{}", output.stderr);
     assert!(has_ended(&pid));
     let later = later.terminate();
     assert!(later.stderr.contains("taking over as w from an earlier worker"), "{}", later.stderr);
@@ -623,10 +623,10 @@ fn a_worker_that_is_told_to_drain_claims_nothing_until_it_is_told_otherwise() {
     let go = site.user.path("go").display().to_string();
     let started = site.user.path("started").display().to_string();
     let script = format!("touch {started}; until [ -e {go} ]; do sleep 0.02; done");
-    let (worker, said) = site.heard_worker(&["--no-gossip", "--worker", "w"], &script);
+    let (worker, output_path) = site.heard_worker(&["--no-gossip", "--worker", "w"], &script);
     site.written("started");
     site.user.queue(&["drain", "w"]).with_code(0);
-    says(&said, "drained: taking no new jobs");
+    says(&output_path, "drained: taking no new jobs");
     fs::write(&go, "").unwrap();
     site.until("a", "completed");
     let (claims, beats) = (site.answered("/work/claim_batch"), site.answered("/work/heartbeat"));

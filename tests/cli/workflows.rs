@@ -31,8 +31,8 @@ fn workflow(user: &User, script: &str) -> WorkerProcess {
 
 #[track_caller]
 pub(crate) fn until_shown(user: &User, text: &str) {
-    let shown = || queue(user, "get j -o table");
-    assert!(until(TIMEOUT, || shown().contains(text)), "{}\n{}", shown(), read(user, "log"));
+    let display = || queue(user, "get j -o table");
+    assert!(until(TIMEOUT, || display().contains(text)), "{}\n{}", display(), read(user, "log"));
 }
 
 #[test]

@@ -35,11 +35,11 @@ pub(crate) struct ClosedCluster {
 
 impl ClosedCluster {
     pub(crate) fn start() -> Self {
-        Self::of(Cluster::stopped(Path::new(QUEUE), &[], &[]).on(Timers::Steady))
+        Self::new(Cluster::stopped(Path::new(QUEUE), &[], &[]).on(Timers::Steady))
     }
 
     /// Gives these voters the key, and starts them.
-    pub(crate) fn of(mut cluster: Cluster) -> Self {
+    pub(crate) fn new(mut cluster: Cluster) -> Self {
         let key_file = cluster.directory.path().join("servers.key");
         cluster.environment.push(("QUEUE_CLUSTER_KEY_FILE".into(), key_file.display().to_string()));
         let mut closed = Self { cluster, key_file };
@@ -290,8 +290,9 @@ fn each_call_is_open_to_exactly_the_tokens_that_it_names() {
             let unencrypted = call(in_clear(address), &first, &headers(Some(operator))).0;
             assert_eq!(unencrypted, expected(false, 403), "{first} in clear");
             for (scope, has_all_queues, token) in &tokens {
-                let includes =
-                    |wanted: &Value| wanted == scope || (wanted == "read" && *scope == "work");
+                let includes = |expected: &Value| {
+                    expected == scope || (expected == "read" && *scope == "work")
+                };
                 let is_allowed = (*scope == "admin" || scopes.iter().any(includes))
                     && (*has_all_queues || operation["x-restricted-tokens"] == true);
                 let cell = format!("{first} for {scope}, all queues: {has_all_queues}");

@@ -170,7 +170,7 @@ fn distant_url(cluster: &Cluster) -> String {
 }
 
 fn forward_late(from: &TcpStream, to: &TcpStream) {
-    let [mut from, mut to] = [from, to].map(|it| it.try_clone().expect("a socket"));
+    let [mut from, mut to] = [from, to].map(|tcp_stream| tcp_stream.try_clone().expect("a socket"));
     let (sender, chunks) = mpsc::channel();
     thread::spawn(move || {
         let mut chunk = [0; 8_192];
@@ -274,8 +274,8 @@ fn a_worker_that_was_taken_for_dead_loses_its_job_ends_its_command_and_goes_on()
     add(&cluster, "b");
     until(&cluster, "b", "running");
     let log = cluster.directory.path().join("holder.log");
-    let said = fs::read_to_string(log).expect("its log");
-    assert!(said.contains("considered this worker dead; continuing with session"), "{said}");
+    let message = fs::read_to_string(log).expect("its log");
+    assert!(message.contains("considered this worker dead; continuing with session"), "{message}");
     is_seen(&cluster, "holder", "alive");
 }
 
@@ -315,7 +315,7 @@ fn command_workers_that_fall_together_keep_their_leases() {
 #[test]
 #[ignore = "slow"]
 fn the_newest_session_of_a_name_has_its_jobs_and_nobody_else_loses_any() {
-    let cluster = Cluster::of_three_with(Timers::Steady, PATIENT_GOSSIP);
+    let cluster = Cluster::from_three_with(Timers::Steady, PATIENT_GOSSIP);
     add(&cluster, "steady");
     let steady = WorkerProcess::holding(&cluster, "steady");
     until(&cluster, "steady", "running");
@@ -349,7 +349,7 @@ fn the_newest_session_of_a_name_has_its_jobs_and_nobody_else_loses_any() {
 #[test]
 #[ignore = "slow"]
 fn a_worker_that_gossips_holds_its_job_through_an_outage() {
-    let mut cluster = Cluster::of_three_with(Timers::Steady, PATIENT_GOSSIP);
+    let mut cluster = Cluster::from_three_with(Timers::Steady, PATIENT_GOSSIP);
     Caller::to(&cluster.addresses()).add_new(&json!({"work_id": "a", "payload": 1}));
     let port = free_port();
     let go = cluster.directory.path().join("go");

@@ -162,7 +162,8 @@ fn keep_jobs_while(cluster: &Cluster, name: &str, addresses: &[String], happens:
     let bodies: Vec<Value> = names.iter().map(|name| heartbeat_of(cluster, name, 1_000)).collect();
     let responses: Vec<AtomicU64> = names.iter().map(|_| AtomicU64::new(0)).collect();
     let is_over = AtomicBool::new(false);
-    let all_have = |count: u64| responses.iter().all(|it| it.load(Ordering::Relaxed) >= count);
+    let all_have =
+        |count: u64| responses.iter().all(|response| response.load(Ordering::Relaxed) >= count);
     thread::scope(|scope| {
         let _end = SetOnFailure(&is_over);
         for (number, body) in bodies.iter().enumerate() {
@@ -184,7 +185,8 @@ fn keep_jobs_while(cluster: &Cluster, name: &str, addresses: &[String], happens:
         };
         hold(1);
         happens();
-        let so_far = responses.iter().map(|it| it.load(Ordering::Relaxed)).max().unwrap_or(0);
+        let so_far =
+            responses.iter().map(|response| response.load(Ordering::Relaxed)).max().unwrap_or(0);
         hold(so_far + ANSWERS);
         // Before the workers stop: after that, a late check may rightly find them gone.
         for job in names.iter().map(|name| job(cluster, name)) {
@@ -197,7 +199,7 @@ fn keep_jobs_while(cluster: &Cluster, name: &str, addresses: &[String], happens:
 #[test]
 #[ignore = "slow"]
 fn fifty_workers_keep_their_jobs_while_a_server_restarts_and_another_crashes() {
-    let mut cluster = Cluster::of_three();
+    let mut cluster = Cluster::from_three();
     let (addresses, leader) = (cluster.addresses(), cluster.leader());
     keep_jobs_while(&cluster, "stop", &addresses, || cluster.signal(leader, Signal::TERM));
     cluster.wait_exit(leader, Duration::from_mins(1)).expect("it ends");
@@ -213,9 +215,10 @@ struct Nginx(Child);
 impl Nginx {
     /// `None` where it isn't installed.
     fn before(cluster: &Cluster, listen: &str) -> Option<Self> {
-        let path =
-            ["/usr/sbin/nginx", "/usr/bin/nginx"].into_iter().find(|it| Path::new(it).exists())?;
-        let servers = cluster.addresses().into_iter().map(|it| format!("server {it};"));
+        let path = ["/usr/sbin/nginx", "/usr/bin/nginx"]
+            .into_iter()
+            .find(|text| Path::new(text).exists())?;
+        let servers = cluster.addresses().into_iter().map(|address| format!("server {address};"));
         let directory = cluster.directory.path().join("nginx");
         fs::create_dir(&directory).expect("a directory");
         let folder = directory.display();

@@ -12,7 +12,8 @@ use crate::support::{Caller, Cluster, Timers};
 #[ignore = "slow"]
 fn a_flipped_bit_in_the_log_is_refused_at_the_start() {
     // The test reads whole segments, so they are small.
-    let mut cluster = Cluster::of_three_with(Timers::Steady, &[("QUEUE_SEGMENT_BYTES", "1048576")]);
+    let mut cluster =
+        Cluster::from_three_with(Timers::Steady, &[("QUEUE_SEGMENT_BYTES", "1048576")]);
     let mut caller = Caller::to(&cluster.addresses());
     for number in 0..200 {
         let body = json!({"work_id": format!("job-{number}"), "payload": "x".repeat(200)});

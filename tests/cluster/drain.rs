@@ -32,7 +32,7 @@ const DRAIN_MAX: Duration = Duration::from_mins(5);
 #[ignore = "slow"]
 fn every_job_survives_the_death_of_each_voter_twice_over() {
     let seed = seed();
-    let mut cluster = Cluster::of_three();
+    let mut cluster = Cluster::from_three();
     let jobs: Vec<String> = (0..JOBS).map(|number| format!("job-{number}")).collect();
     // Three workers in a row may forget the same job: that is not to be its end.
     let body = |number: usize| json!({"work_id": jobs[number], "payload": {"n": number}, "max_attempts": 20});

@@ -29,7 +29,7 @@ const JOBS: usize = 50;
 #[test]
 #[ignore = "slow"]
 fn a_cluster_gets_its_key_one_server_at_a_time() {
-    let mut cluster = Cluster::of_three_with(Timers::Wide, &[]);
+    let mut cluster = Cluster::from_three_with(Timers::Wide, &[]);
     let key = cluster.directory.path().join("servers.key");
     fs::write(&key, "5e".repeat(32)).expect("a key file");
     let variable = ("QUEUE_CLUSTER_KEY_FILE".to_owned(), key.display().to_string());
@@ -137,7 +137,8 @@ fn succeeded(output: Output) -> String {
 fn during(addresses: &[String], token: Option<&AccessToken>, step: impl FnOnce()) {
     let (is_over, done, failures) =
         (AtomicBool::new(false), AtomicUsize::new(0), Mutex::new(vec![]));
-    let urls: Vec<_> = addresses.iter().map(|it| format!("http://{it}").parse()).collect();
+    let urls: Vec<_> =
+        addresses.iter().map(|address| format!("http://{address}").parse()).collect();
     let urls = urls.into_iter().collect::<Result<Vec<_>, _>>().expect("URLs");
     let work = |worker: &str| {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();

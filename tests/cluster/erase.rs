@@ -113,7 +113,7 @@ fn await_archives(cluster: &Cluster, jobs: usize) {
 
 /// Three servers with the jobs of both customers. The old jobs are archived, and each server has a snapshot with the new ones.
 fn two_customers() -> Cluster {
-    let mut cluster = Cluster::of_three_with(Timers::Wide, &[]);
+    let mut cluster = Cluster::from_three_with(Timers::Wide, &[]);
     (0..3).for_each(|server| await_start(&cluster, server));
     let (old, new) = JOBS.split_at(2);
     run_jobs(&cluster, old);

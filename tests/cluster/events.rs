@@ -33,11 +33,11 @@ fn listen(cluster: &Cluster, index: usize, query: &str) -> Receiver<Value> {
 }
 
 /// The first event that is wanted, within a minute; what came before it is shown if none comes.
-fn await_event(events: &Receiver<Value>, claim: &str, wanted: impl Fn(&Value) -> bool) -> Value {
+fn await_event(events: &Receiver<Value>, claim: &str, matches: impl Fn(&Value) -> bool) -> Value {
     let deadline = Instant::now() + Duration::from_mins(1);
     let mut others = Vec::new();
     while let Ok(event) = events.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
-        if wanted(&event) {
+        if matches(&event) {
             return event;
         }
         others.push(event);
@@ -49,7 +49,7 @@ fn await_event(events: &Receiver<Value>, claim: &str, wanted: impl Fn(&Value) ->
 #[ignore = "slow"]
 fn who_listens_to_a_survivor_is_told_of_the_new_leader_and_of_the_dead_voter() {
     // With the default timers, survivors on a busy machine take the leader for silent before they find it dead.
-    let mut cluster = Cluster::of_three_with(Timers::Wide, &[]);
+    let mut cluster = Cluster::from_three_with(Timers::Wide, &[]);
     // A killed process keeps its sockets until a busy machine has ended it. The survivors then see silence, and say so.
     let (deadline, mut quick_deaths) = (Instant::now() + Duration::from_mins(3), 0);
     for round in 0.. {

@@ -120,7 +120,8 @@ fn round(cluster: &Cluster, chance: &mut TestRunner) {
 #[test]
 #[ignore = "slow"]
 fn who_means_ill_costs_nobody_a_request_and_no_memory_that_stays() {
-    let mut cluster = Cluster::of_three_with(Timers::Steady, &EXACT_MEMORY.map(|name| (name, "0")));
+    let mut cluster =
+        Cluster::from_three_with(Timers::Steady, &EXACT_MEMORY.map(|name| (name, "0")));
     let addresses = cluster.addresses();
     let is_over = AtomicBool::new(false);
     std::thread::scope(|scope| {

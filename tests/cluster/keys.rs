@@ -19,7 +19,8 @@ const SECOND: u8 = 0x7a;
 fn trouble(closed: &ClosedCluster, server: usize, code: &str) -> Option<String> {
     let status = closed.queue(server, None, &["status", "-o", "json"]);
     let status: Value = serde_json::from_str(&status).unwrap();
-    let found = status["troubles"].as_array().unwrap().iter().find(|it| it["code"] == code)?;
+    let found =
+        status["troubles"].as_array().unwrap().iter().find(|value| value["code"] == code)?;
     Some(found["text"].as_str().unwrap().to_owned())
 }
 
@@ -60,7 +61,7 @@ fn a_client_gets_the_new_pin_itself_and_status_says_who_has_not() {
 fn a_changed_key_file_is_loaded_or_reported() {
     let mut cluster = Cluster::fresh(Path::new(QUEUE), &[], &[], &[&[]]);
     cluster.voters[0].is_founder = true;
-    let closed = ClosedCluster::of(cluster);
+    let closed = ClosedCluster::new(cluster);
     let loads = || closed.cluster.log(0).matches("loaded the changed cluster key file").count();
     let problem = || trouble(&closed, 0, "settings_unusable");
 
@@ -84,7 +85,7 @@ fn a_changed_key_file_is_loaded_or_reported() {
 #[ignore = "slow"]
 fn after_a_theft_no_old_secret_works() {
     let mut closed =
-        ClosedCluster::of(Cluster::stopped(Path::new(QUEUE), &[], &[]).on(Timers::Wide));
+        ClosedCluster::new(Cluster::stopped(Path::new(QUEUE), &[], &[]).on(Timers::Wide));
     let tokens = ["mailer", "thief"].map(|name| closed.token(name, &["--scope", "admin"]));
     closed.queue(0, Some(&tokens[0]), &["add", "--id", "kept"]);
 
@@ -122,9 +123,9 @@ fn the_list_says_which_tokens_are_used_and_which_are_exposed() {
     let closed = ClosedCluster::start();
     let [exposed, _, used] =
         ["exposed", "unused", "used"].map(|name| closed.token(name, &["--scope", "read"]));
-    let (status, said) =
+    let (status, message) =
         call(in_clear(&closed.cluster.voters[1].http), "GET /status", &bearer(Some(&exposed)));
-    assert!(status == 403 && said.contains("replace it"), "{said}");
+    assert!(status == 403 && message.contains("replace it"), "{message}");
     closed.get(1, "/work/status", &used);
     // The server may not have known the token yet.
     call(in_clear(&closed.cluster.voters[1].http), "GET /health", &bearer(Some(&exposed)));
@@ -156,7 +157,7 @@ fn a_revoked_worker_loses_the_gossip_key_and_the_others_keep_their_jobs() {
         Cluster::stopped(Path::new(QUEUE), &[], &["--gossip-profile", "wan"]).on(Timers::Steady);
     // This is loopback, too, but servers take it for an address that others reach, and seal their gossip.
     cluster.set_peer_host("[::ffff:127.0.0.1]");
-    let closed = ClosedCluster::of(cluster);
+    let closed = ClosedCluster::new(cluster);
     let (cluster, operator) = (&closed.cluster, key(FIRST).operator_token().to_owned());
     let file = |name: &str, text: &str| {
         let path = cluster.directory.path().join(name);
@@ -174,7 +175,7 @@ fn a_revoked_worker_loses_the_gossip_key_and_the_others_keep_their_jobs() {
                 .as_array()
                 .unwrap()
                 .iter()
-                .any(|it| it["node_id"] == worker && it["state"] == state)
+                .any(|peer| peer["node_id"] == worker && peer["state"] == state)
         };
         cluster.eventually(&format!("{worker} is {state}"), || (0..3).all(is_so).then_some(()));
     };
@@ -256,22 +257,23 @@ fn a_certificate_from_elsewhere_is_served_for_its_names_and_renewed() {
         assert_eq!(output.status.code(), Some(2));
         String::from_utf8(output.stderr).unwrap()
     };
-    let said = refusal(&flags[..2]);
+    let message = refusal(&flags[..2]);
     assert!(
-        said.contains("requires `tls_key_file`") && said.contains("requires `cluster_key_file`"),
-        "{said}"
+        message.contains("requires `tls_key_file`")
+            && message.contains("requires `cluster_key_file`"),
+        "{message}"
     );
     let key_file = directory.path().join("cluster.key").display().to_string();
     fs::write(&key_file, "11".repeat(32)).unwrap();
-    let said = refusal(&[&flags[..], &["--cluster-key-file", &key_file]].concat());
+    let message = refusal(&[&flags[..], &["--cluster-key-file", &key_file]].concat());
     assert!(
-        said.contains("tls_key_file: ") && said.contains("the certificate's private key"),
-        "{said}"
+        message.contains("tls_key_file: ") && message.contains("the certificate's private key"),
+        "{message}"
     );
 
     fs::write(&own, &expired.1).unwrap();
     let closed =
-        ClosedCluster::of(Cluster::stopped(Path::new(QUEUE), &[], &flags).on(Timers::Steady));
+        ClosedCluster::new(Cluster::stopped(Path::new(QUEUE), &[], &flags).on(Timers::Steady));
     let dial = |config, name: &'static str| {
         let session = ClientConnection::new(config, name.try_into().unwrap()).unwrap();
         let mut stream = StreamOwned::new(session, in_clear(&closed.cluster.voters[0].http));
@@ -303,7 +305,7 @@ fn a_certificate_from_elsewhere_is_served_for_its_names_and_renewed() {
 #[ignore = "slow"]
 fn a_copy_stays_apart_and_another_key_is_named() {
     let mut closed =
-        ClosedCluster::of(Cluster::stopped(Path::new(QUEUE), &[], &[]).on(Timers::Wide));
+        ClosedCluster::new(Cluster::stopped(Path::new(QUEUE), &[], &[]).on(Timers::Wide));
     let path = |name: &str| closed.cluster.directory.path().join(name).display().to_string();
     let (backup, other_key, all) = (path("backup"), path("other.key"), closed.cluster.urls());
 
@@ -354,10 +356,11 @@ fn a_copy_stays_apart_and_another_key_is_named() {
     // n3 is down, and a reload says so. Then it comes back with another key, and so does a new server.
     closed.cluster.kill(2);
     let failed = closed.try_queue(0, None, &["reload", "--addr", &all, "--timeout", "2s"]);
-    let said = String::from_utf8_lossy(&failed.stderr);
+    let message = String::from_utf8_lossy(&failed.stderr);
     assert!(
-        !failed.status.success() && said.contains(&format!("{}: ", closed.cluster.voters[2].http)),
-        "{said}"
+        !failed.status.success()
+            && message.contains(&format!("{}: ", closed.cluster.voters[2].http)),
+        "{message}"
     );
     fs::write(&other_key, format!("{SECOND:02x}").repeat(32)).unwrap();
     let with_other_key = ("QUEUE_CLUSTER_KEY_FILE".to_owned(), other_key);
@@ -373,17 +376,18 @@ fn a_copy_stays_apart_and_another_key_is_named() {
         (&copy.voters[1], SECOND, "no_cluster"),
     ] {
         let (key, words) = (key(byte), ["status", "-o", "json", "--addr", &server.http]);
-        let mend = closed.cluster.eventually(&format!("{code} names the key"), || {
+        let remedy = closed.cluster.eventually(&format!("{code} names the key"), || {
             let status = closed.try_queue(0, Some(key.operator_token()), &words).stdout;
             let status: Value = serde_json::from_slice(&status).ok()?;
-            let is_it =
-                |it: &&Value| it["code"] == code && it["text"].to_string().contains("cluster key");
+            let is_it = |value: &&Value| {
+                value["code"] == code && value["text"].to_string().contains("cluster key")
+            };
             Some(status["troubles"].as_array()?.iter().find(is_it)?["mend"].to_string())
         });
-        assert!(mend.contains("the same keys in `cluster_key_file`"), "{mend}");
+        assert!(remedy.contains("the same keys in `cluster_key_file`"), "{remedy}");
         assert!(
-            !["replace-voter", "restore", "empty"].iter().any(|it| mend.contains(it)),
-            "{mend}"
+            !["replace-voter", "restore", "empty"].iter().any(|text| remedy.contains(text)),
+            "{remedy}"
         );
     }
 }

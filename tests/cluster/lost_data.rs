@@ -97,7 +97,7 @@ fn refusal(cluster: &Cluster, server: usize) -> String {
 #[test]
 #[ignore = "slow"]
 fn a_server_that_lost_synced_records_refuses_to_start_and_changes_nothing() {
-    let mut cluster = Cluster::of_three_with(Timers::Wide, SMALL_LOG);
+    let mut cluster = Cluster::from_three_with(Timers::Wide, SMALL_LOG);
     for number in 0..3 {
         let job = json!({"work_id": format!("large{number}"), "payload": "x".repeat(500_000)});
         caller(&cluster, 1).insist("POST", "/work/add", Some(&job));
@@ -108,7 +108,8 @@ fn a_server_that_lost_synced_records_refuses_to_start_and_changes_nothing() {
     let directory = cluster.data_dir(1);
     let whole = files(&directory);
     let is_segment = |path: &Path| {
-        path.extension().is_some_and(|it| it == "log") && path.starts_with(directory.join("log"))
+        path.extension().is_some_and(|extension| extension == "log")
+            && path.starts_with(directory.join("log"))
     };
     let segments: Vec<_> = whole.keys().filter(|path| is_segment(path)).collect();
     let [_, .., newest] = segments[..] else { panic!("too few segments: {segments:?}") };
@@ -157,13 +158,16 @@ fn a_missing_or_invalid_log_end_is_reported_until_the_next_start() {
     cluster.voters[0].is_founder = true;
     cluster.start_all();
     add(&cluster, 0, "kept", 1);
-    status(&cluster, 0, "it has switched", |it| it["log_version"]["in_force"] == state::VERSION);
+    status(&cluster, 0, "it has switched", |value| {
+        value["log_version"]["in_force"] == state::VERSION
+    });
     let file = cluster.data_dir(0).join("log-end");
     let mut is_reported_after = |damage: &dyn Fn()| {
         stop(&mut cluster, 0);
         damage();
         cluster.start(0);
-        let status = status(&cluster, 0, "it has the job", |it| it["work"]["total_items"] == 1);
+        let status =
+            status(&cluster, 0, "it has the job", |value| value["work"]["total_items"] == 1);
         has_problem(&status, "log_unverified", "n1")
     };
     assert!(is_reported_after(&|| fs::remove_file(&file).unwrap()));
@@ -175,11 +179,11 @@ fn a_missing_or_invalid_log_end_is_reported_until_the_next_start() {
 #[test]
 #[ignore = "slow"]
 fn a_running_server_whose_log_was_deleted_is_reported_and_can_be_saved() {
-    let cluster = Cluster::of_three_with(Timers::Wide, &[]);
+    let cluster = Cluster::from_three_with(Timers::Wide, &[]);
     fs::remove_dir_all(cluster.data_dir(1).join("log")).unwrap();
     add(&cluster, 0, "job", 1);
     for server in 0..3 {
-        status(&cluster, server, "it knows", |it| has_problem(it, "log_failed", "n2"));
+        status(&cluster, server, "it knows", |value| has_problem(value, "log_failed", "n2"));
     }
     let ready = caller(&cluster, 1).call("GET", "/ready", None);
     assert!(matches!(ready, Reply::Answer { status: 503, .. }), "{ready:?}");
@@ -201,10 +205,10 @@ enum Rollback {
 
 /// n3 is down, n2 is rolled back, and those two go on without the jobs that only n1 has.
 fn roll_back(variant: Rollback) {
-    let mut cluster = Cluster::of_three_with(Timers::Wide, SMALL_LOG);
+    let mut cluster = Cluster::from_three_with(Timers::Wide, SMALL_LOG);
     for server in 0..3 {
-        status(&cluster, server, "it has switched", |it| {
-            it["log_version"]["in_force"] == state::VERSION
+        status(&cluster, server, "it has switched", |value| {
+            value["log_version"]["in_force"] == state::VERSION
         });
     }
     assert_eq!(queue(&cluster, 0, &["transfer", "n1", "--timeout", "30s"]).0, Some(0));
@@ -232,7 +236,9 @@ fn roll_back(variant: Rollback) {
 
     cluster.start(0);
     for server in 0..3 {
-        status(&cluster, server, "n1 is fenced", |it| has_problem(it, "replicas_differ", "n1"));
+        status(&cluster, server, "n1 is fenced", |value| {
+            has_problem(value, "replicas_differ", "n1")
+        });
     }
     let ready = caller(&cluster, 0).call("GET", "/ready", None);
     assert!(matches!(ready, Reply::Answer { status: 503, .. }), "{ready:?}");
@@ -244,8 +250,9 @@ fn roll_back(variant: Rollback) {
     let mut backup = Command::new(QUEUE);
     let backup = backup.args(["backup", "-o", "json", "--data-dir"]).arg(directory).arg(&file);
     let report: Value = serde_json::from_slice(&backup.output().unwrap().stdout).unwrap();
-    let has =
-        |job: &str| fs::read(&file).unwrap().windows(job.len()).any(|it| it == job.as_bytes());
+    let has = |job: &str| {
+        fs::read(&file).unwrap().windows(job.len()).any(|bytes| bytes == job.as_bytes())
+    };
     assert!(report["jobs"] == 6 && has("lost4") && !has("later0"), "{report}");
 }
 
@@ -273,7 +280,7 @@ fn a_voter_with_jobs_that_a_snapshot_lacks_is_fenced_and_keeps_them() {
 #[ignore = "slow"]
 fn a_late_switch_and_a_rollback_under_a_live_leader_raise_no_alarm() {
     let held = [SMALL_LOG, &[("QUEUE_HOLD_UPGRADE", "true")]].concat();
-    let mut cluster = Cluster::of_three_with(Timers::Steady, &held);
+    let mut cluster = Cluster::from_three_with(Timers::Steady, &held);
     for server in 0..3 {
         add(&cluster, server, &format!("held{server}-"), 2);
         snapshot(&cluster, server);
@@ -288,17 +295,19 @@ fn a_late_switch_and_a_rollback_under_a_live_leader_raise_no_alarm() {
     release(&cluster, (leader + 2) % 3);
     // The leader names the first server that it waits for, itself before all others. So ask a follower.
     let holder = format!("{}, where `hold_upgrade` is set", cluster.voters[leader].label);
-    status(&cluster, (leader + 2) % 3, "one holds", |it| it["log_version"]["waits_for"] == holder);
+    status(&cluster, (leader + 2) % 3, "one holds", |value| {
+        value["log_version"]["waits_for"] == holder
+    });
     cluster.environment.retain(|(name, _)| name != "QUEUE_HOLD_UPGRADE");
     stop(&mut cluster, away);
     cluster.start(away);
     cluster.wait_ready(away);
-    status(&cluster, away, "it has asked all", |it| it["log_version"]["waits_for"] == holder);
+    status(&cluster, away, "it has asked all", |value| value["log_version"]["waits_for"] == holder);
     stop(&mut cluster, away);
     let copy = files(&cluster.data_dir(away));
     release(&cluster, leader);
-    status(&cluster, leader, "it has switched", |it| {
-        it["log_version"]["in_force"] == state::VERSION
+    status(&cluster, leader, "it has switched", |value| {
+        value["log_version"]["in_force"] == state::VERSION
     });
     add(&cluster, leader, "switched", 2);
     cluster.start(away);
@@ -325,7 +334,7 @@ fn a_late_switch_and_a_rollback_under_a_live_leader_raise_no_alarm() {
 #[ignore = "slow"]
 fn a_founder_that_lost_its_disk_waits_to_be_replaced() {
     let mut closed =
-        ClosedCluster::of(Cluster::stopped(Path::new(QUEUE), &[], &[]).on(Timers::Wide));
+        ClosedCluster::new(Cluster::stopped(Path::new(QUEUE), &[], &[]).on(Timers::Wide));
     closed.queue(0, None, &["add", "--id", "kept"]);
     closed.cluster.kill(0);
     fs::remove_dir_all(closed.cluster.data_dir(0)).unwrap();
@@ -344,7 +353,7 @@ fn a_founder_that_lost_its_disk_waits_to_be_replaced() {
 #[test]
 #[ignore = "slow"]
 fn old_servers_that_return_after_a_restore_are_a_second_cluster() {
-    let mut cluster = Cluster::of_three_with(Timers::Wide, &[]);
+    let mut cluster = Cluster::from_three_with(Timers::Wide, &[]);
     let file = cluster.directory.path().join("last.backup").display().to_string();
     assert_eq!(queue(&cluster, 0, &["backup", &file]).0, Some(0));
     cluster.kill_all();
@@ -355,7 +364,8 @@ fn old_servers_that_return_after_a_restore_are_a_second_cluster() {
     assert!(restored.unwrap().status.success());
     cluster.start_all();
     for server in 0..3 {
-        let status = status(&cluster, server, "it knows", |it| has_problem(it, "two_clusters", ""));
+        let status =
+            status(&cluster, server, "it knows", |value| has_problem(value, "two_clusters", ""));
         assert!(!status["troubles"].to_string().contains("replace-voter"), "{status}");
     }
     (1..3).for_each(|server| cluster.kill(server));
@@ -365,7 +375,7 @@ fn old_servers_that_return_after_a_restore_are_a_second_cluster() {
 #[test]
 #[ignore = "slow"]
 fn servers_that_all_have_new_addresses_find_each_other() {
-    let mut cluster = Cluster::of_three_with(Timers::Wide, &[]);
+    let mut cluster = Cluster::from_three_with(Timers::Wide, &[]);
     add(&cluster, 0, "before", 1);
     cluster.kill_all();
     let former: Vec<_> = cluster.voters.iter().map(|voter| voter.peer.clone()).collect();
@@ -375,7 +385,7 @@ fn servers_that_all_have_new_addresses_find_each_other() {
     }
     // The second server gets a leader before it has searched for any voter.
     cluster.start(0);
-    status(&cluster, 0, "it misses n2", |it| has_problem(it, "voter_lagging", "n2"));
+    status(&cluster, 0, "it misses n2", |value| has_problem(value, "voter_lagging", "n2"));
     cluster.start(1);
     add(&cluster, 0, "after", 1);
     // It can't win an election before the configuration has the leader's new address.
@@ -401,6 +411,8 @@ fn servers_that_all_have_new_addresses_find_each_other() {
     change(&cluster, 0, "/cluster/add", &cluster.voter_to_add(2));
     add(&cluster, 2, "back", 1);
     for server in 0..3 {
-        status(&cluster, server, "it reaches n3", |it| !has_problem(it, "voter_lagging", "n3"));
+        status(&cluster, server, "it reaches n3", |value| {
+            !has_problem(value, "voter_lagging", "n3")
+        });
     }
 }

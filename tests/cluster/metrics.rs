@@ -20,10 +20,10 @@ const JOBS: usize = 150;
 fn a_node_that_is_asked_for_its_figures_without_pause_works_on() {
     let cluster = Cluster::steady();
     let at = [cluster.voters[cluster.leader()].http.clone()];
-    let (added, asked, is_over) =
+    let (added, requested, is_over) =
         (AtomicUsize::new(0), AtomicUsize::new(0), AtomicBool::new(false));
     std::thread::scope(|scope| {
-        let (at, added, asked, is_over) = (&at, &added, &asked, &is_over);
+        let (at, added, requested, is_over) = (&at, &added, &requested, &is_over);
         let _failure = SetOnFailure(is_over);
         for writer in 0..WRITERS {
             scope.spawn(move || {
@@ -43,13 +43,13 @@ fn a_node_that_is_asked_for_its_figures_without_pause_works_on() {
                 while !is_over.load(Ordering::Relaxed) {
                     let reply = caller.call("GET", "/status", None);
                     assert!(matches!(reply, Reply::Answer { status: 200, .. }), "{reply:?}");
-                    asked.fetch_add(1, Ordering::Relaxed);
+                    requested.fetch_add(1, Ordering::Relaxed);
                 }
             });
         }
         for round in 1..=ROUNDS {
             cluster.eventually("jobs are added while the node is asked", || {
-                let least = added.load(Ordering::Relaxed).min(asked.load(Ordering::Relaxed));
+                let least = added.load(Ordering::Relaxed).min(requested.load(Ordering::Relaxed));
                 (least >= round * JOBS).then_some(())
             });
         }

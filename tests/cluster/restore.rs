@@ -12,7 +12,7 @@ use crate::{
 #[test]
 #[ignore = "slow"]
 fn a_survivors_copy_becomes_a_cluster_of_three_again() {
-    let mut cluster = Cluster::of_three_with(Timers::Wide, &[]);
+    let mut cluster = Cluster::from_three_with(Timers::Wide, &[]);
     let mut caller = Caller::to(&cluster.addresses());
     for number in 0..20 {
         caller.insist("POST", "/work/add", Some(&json!({"work_id": format!("j{number}")})));

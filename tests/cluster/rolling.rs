@@ -92,11 +92,11 @@ impl Load {
         !is_done && !self.is_aborted.load(Ordering::Relaxed)
     }
 
-    fn note_added(&self) {
+    fn record_added(&self) {
         self.added.fetch_add(1, Ordering::Relaxed);
     }
 
-    fn note_completed(&self, job: &str, token: u64) {
+    fn record_completed(&self, job: &str, token: u64) {
         let mut completions = self.completions.lock().expect("a map");
         completions.entry(job.to_owned()).or_default().push(token);
         self.completed.fetch_add(1, Ordering::Relaxed);
@@ -128,7 +128,7 @@ struct PlainClient<'load> {
 }
 
 impl<'load> PlainClient<'load> {
-    fn of(load: &'load Load, number: usize) -> Self {
+    fn new(load: &'load Load, number: usize) -> Self {
         let caller = |address: &String| Caller::to(std::slice::from_ref(address));
         Self { load, callers: load.addresses.iter().map(caller).collect(), at: number % 3 }
     }
@@ -162,7 +162,7 @@ impl<'load> PlainClient<'load> {
             }
             let body = json!({"work_id": format!("p{number}-{job}"), "payload": job});
             if self.call("/work/add", &body).is_some() {
-                self.load.note_added();
+                self.load.record_added();
             }
         }
     }
@@ -182,7 +182,7 @@ impl<'load> PlainClient<'load> {
             };
             let body = json!({"work_id": job, "token": token});
             if self.call("/work/complete", &body).is_some() {
-                self.load.note_completed(job, token);
+                self.load.record_completed(job, token);
             }
         }
     }
@@ -196,7 +196,7 @@ struct TypedClient<'load> {
 }
 
 impl<'load> TypedClient<'load> {
-    fn of(load: &'load Load) -> Self {
+    fn from_load(load: &'load Load) -> Self {
         let url = |address: &String| format!("http://{address}").parse().expect("a URL");
         let client = Client::new(Options {
             addresses: load.addresses.iter().map(url).collect(),
@@ -216,7 +216,7 @@ impl<'load> TypedClient<'load> {
             let work_id = JobId::parse(&format!("t{number}-{job}")).expect("an id");
             let add = AddRequest { work_id: Some(work_id), ..AddRequest::default() };
             match self.runtime.block_on(self.client.add(add)) {
-                Ok(_) => self.load.note_added(),
+                Ok(_) => self.load.record_added(),
                 Err(error) => self.load.fail(format!("a typed add: {error:?}")),
             }
         }
@@ -247,7 +247,7 @@ impl<'load> TypedClient<'load> {
         let job = work_id.to_string();
         let complete = CompleteRequest::new(work_id, token);
         match self.runtime.block_on(self.client.complete(&complete)) {
-            Ok(_) => self.load.note_completed(&job, token.0),
+            Ok(_) => self.load.record_completed(&job, token.0),
             Err(error) => self.load.fail(format!("a typed completion: {error:?}")),
         }
     }
@@ -260,16 +260,16 @@ fn unseen(mut cluster: Cluster, steps: impl FnOnce(&mut Cluster, &Load)) {
         let load = &load;
         let _failure = SetOnFailure(&load.is_aborted);
         for number in 0..PLAIN_WRITERS {
-            scope.spawn(move || PlainClient::of(load, number).write(number));
+            scope.spawn(move || PlainClient::new(load, number).write(number));
         }
         for number in 0..PLAIN_WORKERS {
-            scope.spawn(move || PlainClient::of(load, number + 1).work(number));
+            scope.spawn(move || PlainClient::new(load, number + 1).work(number));
         }
         for number in 0..TYPED_WRITERS {
-            scope.spawn(move || TypedClient::of(load).write(number));
+            scope.spawn(move || TypedClient::from_load(load).write(number));
         }
         for number in 0..TYPED_WORKERS {
-            scope.spawn(move || TypedClient::of(load).work(number));
+            scope.spawn(move || TypedClient::from_load(load).work(number));
         }
         load.progress(&cluster);
         steps(&mut cluster, load);
@@ -311,7 +311,7 @@ fn a_rolling_restart_is_seen_by_no_client() {
 // Situation: the leader is killed by SIGKILL, three times. Claim: as above.
 #[test]
 fn a_killed_leader_is_missed_by_no_client_of_another_node() {
-    unseen(Cluster::of_three(), |cluster, load| {
+    unseen(Cluster::from_three(), |cluster, load| {
         for _ in 0..3 {
             let leader = cluster.leader();
             load.announce(cluster, leader);
@@ -328,7 +328,7 @@ fn a_killed_leader_is_missed_by_no_client_of_another_node() {
 #[test]
 #[ignore = "slow"]
 fn a_frozen_leader_is_missed_by_no_client_of_another_node() {
-    unseen(Cluster::of_three(), |cluster, load| {
+    unseen(Cluster::from_three(), |cluster, load| {
         for _ in 0..3 {
             let leader = cluster.leader();
             load.announce(cluster, leader);

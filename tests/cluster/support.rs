@@ -70,17 +70,17 @@ pub(crate) struct Voter {
 
 impl Cluster {
     /// Three voters of the built `queue` with the default timers, started and ready.
-    pub(crate) fn of_three() -> Self {
-        Self::of_three_with(Timers::Default, &[])
+    pub(crate) fn from_three() -> Self {
+        Self::from_three_with(Timers::Default, &[])
     }
 
     /// The same, with a leader that stays.
     pub(crate) fn steady() -> Self {
-        Self::of_three_with(Timers::Steady, &[])
+        Self::from_three_with(Timers::Steady, &[])
     }
 
     /// The same, with these timers and variables.
-    pub(crate) fn of_three_with(timers: Timers, variables: &[(&str, &str)]) -> Self {
+    pub(crate) fn from_three_with(timers: Timers, variables: &[(&str, &str)]) -> Self {
         let environment: Vec<(&str, String)> =
             variables.iter().map(|(name, value)| (*name, (*value).to_owned())).collect();
         let mut cluster =

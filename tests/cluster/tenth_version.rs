@@ -6,7 +6,7 @@ use crate::support::{Caller, Cluster, Timers};
 
 /// Three voters whose log stays at version 9.
 fn held_cluster() -> Cluster {
-    Cluster::of_three_with(Timers::Steady, &[("QUEUE_HOLD_UPGRADE", "true")])
+    Cluster::from_three_with(Timers::Steady, &[("QUEUE_HOLD_UPGRADE", "true")])
 }
 
 fn caller(cluster: &Cluster, server: usize) -> Caller {

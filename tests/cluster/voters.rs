@@ -185,12 +185,12 @@ fn a_dead_voters_place_is_taken_by_a_fresh_directory() {
         caller.insist("POST", "/work/add", Some(&json!({"work_id": format!("j{number}")})));
     }
     let dead = (cluster.leader() + 1) % 3;
-    let asked = (dead + 1) % 3;
+    let requested = (dead + 1) % 3;
     cluster.kill(dead);
     std::fs::remove_dir_all(cluster.data_dir(dead)).expect("its directory is lost");
     cluster.start(dead);
     let (as_new, label) = (cluster.voter_to_add(dead), cluster.voters[dead].label.clone());
-    let at = [cluster.voters[asked].http.clone()];
+    let at = [cluster.voters[requested].http.clone()];
     cluster.eventually("it is refused by what its directory is", || {
         match Caller::to(&at).call("POST", "/cluster/add", Some(&as_new)) {
             Reply::Answer { status: 409, body } => {
@@ -201,7 +201,7 @@ fn a_dead_voters_place_is_taken_by_a_fresh_directory() {
             _ => None,
         }
     });
-    let replaced = queue(&cluster, asked, &["replace-voter", &label]);
+    let replaced = queue(&cluster, requested, &["replace-voter", &label]);
     assert_eq!(replaced, (Some(0), "replaced\n".to_owned()));
     cluster.wait_ready(dead);
     await_voters(&cluster, dead, &["n1", "n2", "n3"]);
@@ -215,13 +215,13 @@ fn a_dead_voters_place_is_taken_by_a_fresh_directory() {
 fn a_removed_voter_that_is_started_again_disturbs_nobody_and_says_so() {
     let mut cluster = Cluster::steady();
     let leader = cluster.leader();
-    let (gone, asked) = ((leader + 1) % 3, (leader + 2) % 3);
+    let (gone, requested) = ((leader + 1) % 3, (leader + 2) % 3);
     let label = cluster.voters[gone].label.clone();
     assert_eq!(
-        queue(&cluster, asked, &["remove-voter", &label]),
+        queue(&cluster, requested, &["remove-voter", &label]),
         (Some(0), "removed\n".to_owned())
     );
-    let at = [cluster.voters[asked].http.clone()];
+    let at = [cluster.voters[requested].http.clone()];
     let term = |what: &str| {
         let (_, status) = Caller::to(&at).insist("GET", "/election/status", None);
         status[what].clone()
@@ -243,17 +243,17 @@ fn a_removed_voter_that_is_started_again_disturbs_nobody_and_says_so() {
     // Longer than several of its election timeouts.
     std::thread::sleep(Duration::from_secs(1));
     assert_eq!((term("term"), term("leader_id")), before);
-    let other = cluster.voters[asked].label.clone();
-    assert_eq!(queue(&cluster, asked, &["transfer", &other]), (Some(0), format!("{other}\n")));
-    assert_eq!(queue(&cluster, asked, &["transfer", "nobody"]).0, Some(3));
+    let other = cluster.voters[requested].label.clone();
+    assert_eq!(queue(&cluster, requested, &["transfer", &other]), (Some(0), format!("{other}\n")));
+    assert_eq!(queue(&cluster, requested, &["transfer", "nobody"]).0, Some(3));
     assert_eq!(
-        queue(&cluster, asked, &["add-voter", "n9", "--peer-addr", "127.0.0.1:1"]).0,
+        queue(&cluster, requested, &["add-voter", "n9", "--peer-addr", "127.0.0.1:1"]).0,
         Some(4)
     );
     let back = cluster.voter_to_add(gone);
     let address = back["peer_addr"].as_str().expect("an address");
     assert_eq!(
-        queue(&cluster, asked, &["add-voter", &label, "--peer-addr", address]),
+        queue(&cluster, requested, &["add-voter", &label, "--peer-addr", address]),
         (Some(0), "added\n".to_owned())
     );
 }
@@ -262,10 +262,10 @@ fn a_removed_voter_that_is_started_again_disturbs_nobody_and_says_so() {
 #[test]
 fn a_voter_that_is_told_to_start_leads() {
     let cluster = Cluster::steady();
-    let wanted = (cluster.leader() + 1) % 3;
-    let label = cluster.voters[wanted].label.clone();
-    change(&cluster, wanted, "/election/start", &json!({}));
-    cluster.eventually("it leads", || (cluster.leader() == wanted).then_some(()));
+    let expected = (cluster.leader() + 1) % 3;
+    let label = cluster.voters[expected].label.clone();
+    change(&cluster, expected, "/election/start", &json!({}));
+    cluster.eventually("it leads", || (cluster.leader() == expected).then_some(()));
     for voter in &cluster.voters {
         let at = std::slice::from_ref(&voter.http);
         cluster.eventually("everybody knows, and why", || {
@@ -284,22 +284,22 @@ fn a_voter_that_is_told_to_start_leads() {
 fn a_voter_that_is_told_to_start_while_nobody_leads_does_so_once_it_has_a_quorum() {
     let mut cluster = three_and(0, Timers::Wide);
     let leader = cluster.leader();
-    let (asked, back) = ((leader + 1) % 3, (leader + 2) % 3);
+    let (requested, back) = ((leader + 1) % 3, (leader + 2) % 3);
     cluster.kill(leader);
     cluster.kill(back);
     let leads_nobody =
-        || voter_says(&cluster, asked)["leader_id"].as_str().is_none_or(str::is_empty);
+        || voter_says(&cluster, requested)["leader_id"].as_str().is_none_or(str::is_empty);
     cluster.eventually("it knows no leader", || leads_nobody().then_some(()));
-    let at = [cluster.voters[asked].http.clone()];
+    let at = [cluster.voters[requested].http.clone()];
     match Caller::to(&at).with_hold_ms(2_000).call("POST", "/election/start", None) {
         Reply::Answer { status: 503, body } => assert_eq!(body["code"], "no_leader", "{body}"),
         other => panic!("nobody votes for it: {other:?}"),
     }
     assert!(leads_nobody());
     cluster.start(back);
-    let started = change(&cluster, asked, "/election/start", &json!({}));
-    assert_eq!(started["leader_id"], cluster.voters[asked].label.as_str());
-    assert_eq!(cluster.leader(), asked);
+    let started = change(&cluster, requested, "/election/start", &json!({}));
+    assert_eq!(started["leader_id"], cluster.voters[requested].label.as_str());
+    assert_eq!(cluster.leader(), requested);
     Caller::to(&at).add_new(&json!({"work_id": "x"}));
 }
 
@@ -310,7 +310,7 @@ fn a_voter_that_is_told_to_start_while_nobody_leads_does_so_once_it_has_a_quorum
 fn a_voter_at_another_address_is_told_of_with_the_command_that_mends_it() {
     let mut cluster = three_and(0, Timers::Wide);
     let moved = (cluster.leader() + 1) % 3;
-    let asked = (moved + 1) % 3;
+    let requested = (moved + 1) % 3;
     cluster.kill(moved);
     cluster.voters[moved].peer = format!("127.0.0.1:{}", free_port());
     cluster.start(moved);
@@ -321,13 +321,13 @@ fn a_voter_at_another_address_is_told_of_with_the_command_that_mends_it() {
         let is_told = || cluster.log(index).contains(&command).then_some(());
         cluster.eventually("the log has the command that mends it", is_told);
     }
-    assert_eq!(queue(&cluster, asked, &words), (Some(0), "added\n".to_owned()));
+    assert_eq!(queue(&cluster, requested, &words), (Some(0), "added\n".to_owned()));
     cluster.wait_ready(moved);
-    let again = change(&cluster, asked, "/cluster/replace", &json!({"node_id": label}));
+    let again = change(&cluster, requested, "/cluster/replace", &json!({"node_id": label}));
     assert_eq!((&again["duplicate"], &again["status"]), (&json!(true), &json!("replaced")));
-    let nobody = change(&cluster, asked, "/cluster/remove", &json!({"node_id": "n33"}));
+    let nobody = change(&cluster, requested, "/cluster/remove", &json!({"node_id": "n33"}));
     assert_eq!(nobody["duplicate"], true);
     let hint = nobody["hint"].as_str().unwrap_or_default();
     assert!(hint.starts_with("no voter is named n33"), "{nobody}");
-    assert_eq!(voters(&cluster, asked), json!(["n1", "n2", "n3"]));
+    assert_eq!(voters(&cluster, requested), json!(["n1", "n2", "n3"]));
 }

@@ -114,30 +114,34 @@ fn run_examples(page: &str, access: Access) -> usize {
         }
         let here =
             here.iter().fold(script.to_owned(), |text, (page, here)| text.replace(page, here));
-        let (answered, said) = if let Some(response) = rest.strip_prefix("```json\n") {
+        let (answered, message) = if let Some(response) = rest.strip_prefix("```json\n") {
             let ended = finish(bash(&user, &here).spawn().unwrap());
             assert_eq!(ended.code, Some(0), "{script}{}", ended.stderr);
             (ended.stdout, response.split_once("```").unwrap().0)
         } else {
-            let (_, said) = rest.split_once("\ndata: ").expect("an answer follows every example");
-            (next_event(&user, &here, &server, said), said.split_once("\n```").unwrap().0)
+            let (_, message) =
+                rest.split_once("\ndata: ").expect("an answer follows every example");
+            (next_event(&user, &here, &server, message), message.split_once("\n```").unwrap().0)
         };
-        let [answered, said] = [&answered, said].map(|json| {
+        let [answered, message] = [&answered, message].map(|json| {
             let values = Deserializer::from_str(json).into_iter::<Value>();
             values.collect::<Result<Vec<_>, _>>().unwrap_or_else(|fault| panic!("{fault}: {json}"))
         });
-        let (answered, said) = (Value::from(answered), Value::from(said));
-        let differs = difference("", &said, &answered);
-        assert!(differs.is_none(), "{script}{differs:?}\nthe page: {said}\nthe node: {answered}");
+        let (answered, response) = (Value::from(answered), Value::from(message));
+        let differs = difference("", &response, &answered);
+        assert!(
+            differs.is_none(),
+            "{script}{differs:?}\nthe page: {response}\nthe node: {answered}"
+        );
         run += 1;
     }
     run
 }
 
 /// The `data` of the first event that a listener is told of, when the job of the page's own event is added.
-fn next_event(user: &User, script: &str, server: &Server, said: &str) -> String {
+fn next_event(user: &User, script: &str, server: &Server, message: &str) -> String {
     let job =
-        said.split_once("\"work_id\": \"").and_then(|(_, rest)| rest.split_once('"')).unwrap().0;
+        message.split_once("\"work_id\": \"").and_then(|(_, rest)| rest.split_once('"')).unwrap().0;
     let mut listener = bash(user, &format!("exec timeout 30 {script}")).spawn().unwrap();
     let mut lines = BufReader::new(listener.stdout.take().unwrap()).lines().map_while(Result::ok);
     // What happens after the first line is told.
@@ -151,21 +155,22 @@ fn next_event(user: &User, script: &str, server: &Server, said: &str) -> String 
 }
 
 /// Where two answers differ, but for what differs from run to run.
-fn difference(place: &str, said: &Value, answered: &Value) -> Option<String> {
-    let key = place.rsplit('.').next().unwrap();
+fn difference(location: &str, response: &Value, answered: &Value) -> Option<String> {
+    let key = location.rsplit('.').next().unwrap();
     if ASIDE.contains(&key) || ASIDE_ENDS.iter().any(|end| key.ends_with(end)) {
-        let kinds = [said, answered].map(|value| (value.is_number(), value.is_string()));
-        return (kinds[0] != kinds[1]).then(|| place.to_owned());
+        let kinds = [response, answered].map(|value| (value.is_number(), value.is_string()));
+        return (kinds[0] != kinds[1]).then(|| location.to_owned());
     }
-    match (said, answered) {
+    match (response, answered) {
         (Value::Object(one), Value::Object(other)) if one.keys().eq(other.keys()) => {
             let mut fields = one.iter();
-            fields
-                .find_map(|(key, value)| difference(&format!("{place}.{key}"), value, &other[key]))
+            fields.find_map(|(key, value)| {
+                difference(&format!("{location}.{key}"), value, &other[key])
+            })
         }
         (Value::Array(one), Value::Array(other)) if one.len() == other.len() => {
-            one.iter().zip(other).find_map(|(one, other)| difference(place, one, other))
+            one.iter().zip(other).find_map(|(one, other)| difference(location, one, other))
         }
-        _ => (said != answered).then(|| place.to_owned()),
+        _ => (response != answered).then(|| location.to_owned()),
     }
 }

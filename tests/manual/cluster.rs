@@ -58,8 +58,8 @@ fn show_the_dashboard(page: &Page, site: &TestNetwork, token: &str) {
     let dashboard = client.start(&page.block("queue dashboard").with("q1_…", token));
     let printed = dashboard.await_output("http://");
     let address = printed.split_whitespace().find(|word| word.starts_with("http://")).unwrap();
-    let shown = client.with("PAGE", address).sh("curl -fsSL --cookie '' \"$PAGE\"");
-    assert!(shown.contains("dashboard.js"), "{shown}");
+    let text = client.with("PAGE", address).sh("curl -fsSL --cookie '' \"$PAGE\"");
+    assert!(text.contains("dashboard.js"), "{text}");
 }
 
 fn read_the_audit(page: &Page, site: &TestNetwork, token: &str) {

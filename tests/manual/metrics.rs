@@ -20,8 +20,8 @@ fn show_the_usage(page: &Page, site: &TestNetwork) {
     );
     let reader = site.client_with_token("reader", "read");
     reader.await_output("queue usage --by share", "ann");
-    let shown = reader.run(&page.block("queue usage"));
-    assert!(shown.starts_with("ann 1 0 "), "{shown}");
+    let text = reader.run(&page.block("queue usage"));
+    assert!(text.starts_with("ann 1 0 "), "{text}");
     assert!(reader.read("usage.csv").contains(",default,1,0,"), "{}", reader.read("usage.csv"));
 }
 

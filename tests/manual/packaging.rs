@@ -66,8 +66,11 @@ fn the_pods_have_certificates_for_all_their_names_and_workers_do_a_job() {
         &operator.sh("queue token create w --scope claim --queue mail"),
     );
     let worker = part_of(WORKERS, "Deployment")["spec"]["template"]["spec"]["containers"][0].take();
-    let variables =
-        worker["env"].as_array().unwrap().iter().map(|it| (text(&it["name"]), text(&it["value"])));
+    let variables = worker["env"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|value| (text(&value["name"]), text(&value["value"])));
     let command =
         command(variables, &json!(["queue"]), &worker["args"]).replace("quorate:", "10.0.0.2:");
     let _worker = client.start(&Block::new(WORKERS, command).with("/tmp/alive", "alive"));
@@ -87,10 +90,10 @@ fn the_services_of_compose_do_a_job() {
         for mount in service["volumes"].as_array().unwrap() {
             let mut parts = text(mount).split(':');
             let volume = volumes.join(parts.next().unwrap());
-            let place = machine.folder.join(&parts.next().unwrap()[1..]);
+            let location = machine.folder.join(&parts.next().unwrap()[1..]);
             fs::create_dir_all(&volume).unwrap();
-            fs::remove_dir(&place).or_else(|_| fs::remove_file(&place)).unwrap();
-            symlink(volume, place).unwrap();
+            fs::remove_dir(&location).or_else(|_| fs::remove_file(&location)).unwrap();
+            symlink(volume, location).unwrap();
         }
         let variables = service["environment"].as_object().into_iter().flatten();
         let variables = variables.map(|(name, value)| (name.as_str(), text(value)));
@@ -108,10 +111,13 @@ fn the_services_of_compose_do_a_job() {
     // Compose doesn't wait until the servers listen.
     let token = helper.start(&service("token", &helper));
     token.await_output("can't connect to");
-    let _running = servers.each_ref().map(|it| it.start(&service(&format!("n{}", it.number), it)));
+    let _running = servers
+        .each_ref()
+        .map(|machine| machine.start(&service(&format!("n{}", machine.number), machine)));
     token.finish().with_code(0);
-    let secrets =
-        || ["/etc/quorate/cluster.key", "/var/lib/quorate/worker.token"].map(|it| helper.read(it));
+    let secrets = || {
+        ["/etc/quorate/cluster.key", "/var/lib/quorate/worker.token"].map(|text| helper.read(text))
+    };
     let first = secrets();
     for again in ["key", "token"] {
         helper.run(&service(again, &helper));

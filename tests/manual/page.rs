@@ -36,8 +36,8 @@ pub(crate) struct Block {
 
 impl Block {
     /// Commands that come from another file than a page.
-    pub(crate) fn new(place: &str, text: String) -> Self {
-        Self { place: place.to_owned(), text, mark: None }
+    pub(crate) fn new(location: &str, text: String) -> Self {
+        Self { place: location.to_owned(), text, mark: None }
     }
 
     /// The block with a value that the page leaves to its reader.
@@ -133,19 +133,19 @@ impl Page {
         let as_root: Vec<usize> = as_root.map(|words| self.find(words)).collect();
         let taken = self.taken.lock().unwrap();
         let (mut run, mut others, mut faults) = (0, String::new(), String::new());
-        for (index, Block { place, text, mark }) in self.blocks.iter().enumerate() {
+        for (index, Block { place: location, text, mark }) in self.blocks.iter().enumerate() {
             _ = match (mark, taken.get(&index), as_root.contains(&index)) {
-                (Some(reason), None, false) => writeln!(others, "  {place} is marked: {reason}"),
-                (Some(_), ..) => writeln!(faults, "{place} runs: remove its mark"),
+                (Some(reason), None, false) => writeln!(others, "  {location} is marked: {reason}"),
+                (Some(_), ..) => writeln!(faults, "{location} runs: remove its mark"),
                 (None, None, false) => writeln!(
                     faults,
-                    "{place} runs in no test: add it to one, or write `<!-- not run: REASON -->` before it"
+                    "{location} runs in no test: add it to one, or write `<!-- not run: REASON -->` before it"
                 ),
                 (None, _, false) if text.contains("sudo ") => {
-                    writeln!(faults, "{place} needs root: add it to {INSTALL}")
+                    writeln!(faults, "{location} needs root: add it to {INSTALL}")
                 }
-                (None, None, true) => writeln!(others, "  {place} runs only in {INSTALL}"),
-                (None, Some(Some(reason)), _) => writeln!(others, "  {place} is {reason}"),
+                (None, None, true) => writeln!(others, "  {location} runs only in {INSTALL}"),
+                (None, Some(Some(reason)), _) => writeln!(others, "  {location} is {reason}"),
                 (None, Some(None), _) => {
                     run += 1;
                     Ok(())

@@ -220,9 +220,9 @@ impl Machine<'_> {
     /// Runs a block, which must succeed, and returns its output.
     #[track_caller]
     pub(crate) fn run(&self, block: &Block) -> String {
-        let said = self.try_block(block);
-        assert_eq!(said.code, Some(0), "{}:\n{}{said:?}", block.place, block.text);
-        said.with_code(0)
+        let output = self.try_block(block);
+        assert_eq!(output.code, Some(0), "{}:\n{}{output:?}", block.place, block.text);
+        output.with_code(0)
     }
 
     #[track_caller]

@@ -23,10 +23,10 @@ fn the_page_about_troubleshooting_works_as_written() {
 
 fn ask_one_server(page: &Page, client: &Machine<'_>) {
     let reader = client.with("QUEUE_ACCESS_TOKEN", &client.read("helpdesk.token"));
-    let shown = reader.with("QUEUE_ACCESS_TOKEN_FILE", "").run(&page.block("queue members"));
+    let text = reader.with("QUEUE_ACCESS_TOKEN_FILE", "").run(&page.block("queue members"));
     for words in ["voters n1", "n1 alive voter", "\"checks\"", "\"free_bytes\"", "\"commit_index\""]
     {
-        assert!(shown.contains(words), "no {words}: {shown}");
+        assert!(text.contains(words), "no {words}: {text}");
     }
 }
 
@@ -56,8 +56,8 @@ fn what_failed(page: &Page, client: &Machine<'_>) {
     // The page asks for last night: choose a time zone in which it is morning.
     let hour = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs() / 3600 % 24;
     let zone = format!("LOC{}", i64::try_from(hour).unwrap() - 9);
-    let (commands, shown) = page.block("queue errors").session();
-    assert_eq!(client.with("TZ", &zone).run(&commands), shown);
+    let (commands, text) = page.block("queue errors").session();
+    assert_eq!(client.with("TZ", &zone).run(&commands), text);
 }
 
 fn why_a_job_waits(page: &Page, client: &Machine<'_>) {
@@ -65,6 +65,6 @@ fn why_a_job_waits(page: &Page, client: &Machine<'_>) {
          queue add --id train-7 --need vram_gb=80");
     let _worker = client.start_sh("queue worker --capacity vram_gb=24 -- cat");
     client.await_output("queue why train-7", "no_fit");
-    let (commands, shown) = page.block("queue why").session();
-    assert_eq!(client.run(&commands), shown);
+    let (commands, text) = page.block("queue why").session();
+    assert_eq!(client.run(&commands), text);
 }

@@ -87,70 +87,71 @@ pub(crate) fn differences(was: &Value, is: &Value, varying: &Varying) -> Vec<Str
     found.iter().map(|what| what.replace("``", "the answer")).collect()
 }
 
-fn compare(place: &str, was: &Value, is: &Value, varying: &Varying, found: &mut Vec<String>) {
+fn compare(location: &str, was: &Value, is: &Value, varying: &Varying, found: &mut Vec<String>) {
     match (was, is) {
         (Value::Object(fields), Value::Object(now)) => {
             let place_of =
-                |name: &str| format!("{place}.{name}").trim_start_matches('.').to_owned();
+                |name: &str| format!("{location}.{name}").trim_start_matches('.').to_owned();
             for (name, was) in fields {
-                let place = place_of(name);
+                let location = place_of(name);
                 // A job's own `error` and `reason` come from its worker, and are compared.
                 let is_for_people = (name == "error" && fields.contains_key("applied"))
                     || (name == "reason" && fields.contains_key("can_stop"));
                 // Other texts are messages, but a piece of a job's log is data.
                 let is_job_output = name == "text" && fields.contains_key("offset");
                 match now.get(name) {
-                    None => found.push(format!("`{place}` is missing")),
+                    None => found.push(format!("`{location}` is missing")),
                     Some(is) if kind(was) == kind(is) && !was.is_object() => {
                         if is_job_output || !(is_for_people || varies(name, varying)) {
-                            compare(&place, was, is, varying, found);
+                            compare(&location, was, is, varying, found);
                         }
                     }
-                    Some(is) => compare(&place, was, is, varying, found),
+                    Some(is) => compare(&location, was, is, varying, found),
                 }
             }
-            let new =
-                LIMITS.iter().filter(|it| now.contains_key(**it) && !fields.contains_key(**it));
+            let new = LIMITS
+                .iter()
+                .filter(|text| now.contains_key(**text) && !fields.contains_key(**text));
             found.extend(new.map(|name| format!("`{}` is new", place_of(name))));
         }
         (Value::Array(items), Value::Array(now))
-            if items.iter().any(|it| name_of(it).is_some()) =>
+            if items.iter().any(|item| name_of(item).is_some()) =>
         {
             for was in items {
                 let name = name_of(was);
-                let place = format!("{place}[{}]", name.unwrap_or_default());
+                let location = format!("{location}[{}]", name.unwrap_or_default());
                 match now.iter().find(|item| name_of(item) == name) {
-                    Some(is) => compare(&place, was, is, varying, found),
-                    None => found.push(format!("`{place}` is missing")),
+                    Some(is) => compare(&location, was, is, varying, found),
+                    None => found.push(format!("`{location}` is missing")),
                 }
             }
             // Programs do not know what to make of another state.
             let values = now.iter().filter(|item| item.get("const").is_some());
             let new = values.filter(|is| items.iter().all(|was| name_of(was) != name_of(is)));
-            found.extend(new.map(|is| format!("`{place}[{}]` is new", name_of(is).unwrap())));
+            found.extend(new.map(|is| format!("`{location}[{}]` is new", name_of(is).unwrap())));
         }
         (Value::Array(items), Value::Array(now)) if items.len() == now.len() => {
             for (index, (was, is)) in items.iter().zip(now).enumerate() {
-                compare(&format!("{place}[{index}]"), was, is, varying, found);
+                compare(&format!("{location}[{index}]"), was, is, varying, found);
             }
         }
         (Value::Array(items), Value::Array(now)) => {
-            found.push(format!("`{place}` had {} items and has {}", items.len(), now.len()));
+            found.push(format!("`{location}` had {} items and has {}", items.len(), now.len()));
         }
         (Value::String(was), Value::String(is)) if is_same_text(was, is) => {}
         // Generators of clients read the unsigned formats as 32 bits.
         (Value::String(was), Value::String(is)) if was.starts_with("uint") && is == "int64" => {}
         (Value::String(was), Value::String(is)) if may_be_left_out(was, is) => {}
         _ if was == is => {}
-        _ => found.push(format!("`{place}` was {was} and is {is}")),
+        _ => found.push(format!("`{location}` was {was} and is {is}")),
     }
 }
 
 fn varies(name: &str, varying: &Varying) -> bool {
-    varying.iter().any(|it| match (it.strip_prefix('*'), it.strip_suffix('*')) {
+    varying.iter().any(|text| match (text.strip_prefix('*'), text.strip_suffix('*')) {
         (Some(end), _) => name.ends_with(end),
         (_, Some(beginning)) => name.starts_with(beginning),
-        _ => name == *it,
+        _ => name == *text,
     })
 }
 
@@ -166,8 +167,9 @@ fn kind(value: &Value) -> std::mem::Discriminant<Value> {
 /// Whether the texts differ only in what is made anew for each server: ids (ULIDs) and ports.
 pub(crate) fn is_same_text(was: &str, is: &str) -> bool {
     let is_id = |word: &str| {
-        let letters = word.bytes().all(|byte| byte.is_ascii_digit() || byte.is_ascii_uppercase());
-        word.len() == 26 && letters
+        let dead_letters =
+            word.bytes().all(|byte| byte.is_ascii_digit() || byte.is_ascii_uppercase());
+        word.len() == 26 && dead_letters
     };
     // Earlier recordings have ports from 22000 on.
     let is_test_port = |port: u16| test_support::PORTS.contains(&port) || port >= 22_000;

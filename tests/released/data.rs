@@ -49,7 +49,7 @@ fn settings_of_every_release_keep_their_values() {
 
 /// A user who has the release's files of settings.
 pub(crate) fn with_settings(release: &Release, queue: &Path) -> User {
-    let user = User::of(queue);
+    let user = User::from_queue(queue);
     for file in ["config.toml", "cluster.yaml"] {
         fs::copy(release.path(file), user.path(file)).unwrap();
     }
@@ -71,7 +71,7 @@ pub(crate) fn differences(release: &Release, queue: &Path) -> Vec<String> {
 /// Asks for the usage on the day after the recording, because servers forget it after 400 days.
 fn usage(release: &Release, queue: &Path) -> Vec<String> {
     let steps: Vec<Step> = release.lines("usage.jsonl");
-    let mut user = User::of(queue);
+    let mut user = User::from_queue(queue);
     set_wall_clock(&mut user, steps[0].answer["since_ms"].as_u64().unwrap() + DAY_MS);
     match open(&mut user, release, "stopped") {
         Ok(server) => compare(&user, server.port, &steps, &["rev", "from_ms", "periods", "gaps"]),
@@ -80,7 +80,7 @@ fn usage(release: &Release, queue: &Path) -> Vec<String> {
 }
 
 fn opened(release: &Release, stored: &str, queue: &Path) -> Vec<String> {
-    let mut user = User::of(queue);
+    let mut user = User::from_queue(queue);
     let server = match open(&mut user, release, stored) {
         Ok(server) => server,
         Err(why) => return vec![format!("{stored}: this build does not open it: {why}")],
@@ -112,9 +112,9 @@ pub(crate) fn unpack(user: &mut User, release: &Release, stored: &str) -> Result
     let data = user.path("data").display().to_string();
     if stored == "backup" {
         let from = release.path("queue.backup").display().to_string();
-        let said = user.queue(&["restore", &from, "--data-dir", &data, "--node-id", "n1"]);
-        if said.code != Some(0) {
-            return Err(said.stderr);
+        let output = user.queue(&["restore", &from, "--data-dir", &data, "--node-id", "n1"]);
+        if output.code != Some(0) {
+            return Err(output.stderr);
         }
     } else {
         let mut tar = Command::new("tar");

@@ -20,7 +20,7 @@ const WRITES: [&str; 5] = [
 #[ignore = "slow"]
 fn an_outdated_log_refuses_writes_with_the_reason() {
     for release in Release::all().iter().filter(|release| release.log_version() < 9) {
-        let mut user = User::of(built());
+        let mut user = User::from_queue(built());
         data::unpack(&mut user, release, "killed").unwrap();
         user.set("QUEUE_HOLD_UPGRADE", "true");
         let server = data::spawn(&mut user);

@@ -60,7 +60,7 @@ fn without_texts(response: Value) -> Value {
             let fields = fields.map(|(name, value)| match value.as_array() {
                 Some(names) if name == "required" => {
                     let names = names.iter().filter_map(Value::as_str);
-                    (name, names.map(|it| (it.to_owned(), json!(true))).collect())
+                    (name, names.map(|names| (names.to_owned(), json!(true))).collect())
                 }
                 _ => (name, without_texts(value)),
             });
@@ -115,20 +115,20 @@ fn flags(page: &str) -> Value {
             // What a value is called is for people.
             let mut is_value = false;
             let form = head.replace(&name, "").replace(", ", "");
-            let form = form.chars().filter(|letter| {
-                is_value = *letter == '<' || (is_value && *letter != '>');
-                !is_value || *letter == '<'
+            let form = form.chars().filter(|character| {
+                is_value = *character == '<' || (is_value && *character != '>');
+                !is_value || *character == '<'
             });
             flags.insert(name.clone(), form.collect::<String>().trim().into());
             texts.push((name, String::new()));
-        } else if let Some((_, told)) = texts.last_mut() {
-            told.extend([" ", text]);
+        } else if let Some((_, reported)) = texts.last_mut() {
+            reported.extend([" ", text]);
         }
     }
     for (name, text) in texts {
-        let said = text.split('[').filter_map(|part| part.split_once(']')?.0.split_once(": "));
-        let said = said.filter(|(_, value)| !value.trim().contains(' '));
-        flags.extend(said.map(|(what, value)| (format!("{name} {what}"), value.into())));
+        let message = text.split('[').filter_map(|part| part.split_once(']')?.0.split_once(": "));
+        let message = message.filter(|(_, value)| !value.trim().contains(' '));
+        flags.extend(message.map(|(what, value)| (format!("{name} {what}"), value.into())));
         let values = text.split_once("Possible values:").map_or("", |(_, values)| values);
         let values = values.split(" - ").filter_map(|value| value.split_once(": "));
         flags.extend(values.map(|(value, _)| (format!("{name} {}", value.trim()), "".into())));

@@ -56,7 +56,7 @@ fn record_programs(release: &Release, queue: &Path, commit: &str) {
     // Each setting with its default: the lines of the example without their comment signs.
     let example = committed(commit, "config/example.toml");
     let settings = example.lines().filter_map(|line| line.strip_prefix('#'));
-    let settings = settings.filter(|line| line.starts_with(|it: char| it.is_ascii_lowercase()));
+    let settings = settings.filter(|line| line.starts_with(|line: char| line.is_ascii_lowercase()));
     let settings: Vec<_> = settings.collect();
     fs::write(release.path("config.toml"), settings.join("\n") + "\n").unwrap();
     fs::write(release.path("cluster.yaml"), committed(commit, "config/cluster.yaml")).unwrap();
@@ -68,12 +68,12 @@ fn record_programs(release: &Release, queue: &Path, commit: &str) {
     let variables = variables
         .map(|(key, value)| format!("QUEUE_{}={}", key.to_uppercase(), value.replace('"', "")));
     let variables = variables.collect::<Vec<_>>().join(" ") + " serve --print-config -o json";
-    let page = User::of(queue).queue(&["--help"]).with_code(0);
+    let page = User::from_queue(queue).queue(&["--help"]).with_code(0);
     let verbs = page.lines().filter_map(|line| line.strip_prefix("  ")?.split_once("  "));
     // Below them stand examples, of several words.
-    let verbs = verbs
-        .map(|(verb, _)| verb)
-        .filter(|verb| verb.starts_with(|it: char| it.is_ascii_lowercase()) && !verb.contains(' '));
+    let verbs = verbs.map(|(verb, _)| verb).filter(|verb| {
+        verb.starts_with(|verb: char| verb.is_ascii_lowercase()) && !verb.contains(' ')
+    });
     let generated: Vec<_> = verbs.map(|verb| format!("{verb} --help")).chain([variables]).collect();
 
     let script = script("programs.txt");
@@ -103,7 +103,7 @@ fn assert_every_route_was_called(release: &Release) {
 /// and says what it has.
 fn record_data(release: &Release, queue: &Path) {
     let (script, mut named) = (script("data.txt"), long_text());
-    let mut user = User::of(queue);
+    let mut user = User::from_queue(queue);
     // The least there is, so that the files are small.
     user.set("QUEUE_SEGMENT_BYTES", "1048576");
     let directory = user.path("data");
@@ -137,7 +137,7 @@ fn record_data(release: &Release, queue: &Path) {
     for stored in ["killed", "stopped", "backup"] {
         record_answers(release, stored, queue, &lines, &named);
     }
-    let mut user = User::of(queue);
+    let mut user = User::from_queue(queue);
     let server = data::open(&mut user, release, "stopped").unwrap();
     write(release, "usage", &ask(&user, server.port, part(&script, "usage"), &mut named));
 
@@ -148,7 +148,7 @@ fn record_data(release: &Release, queue: &Path) {
 /// Does the same with a closed cluster, and keeps its key and its access tokens beside the directory.
 fn record_closed(release: &Release, queue: &Path) {
     let (script, mut named) = (script("closed.txt"), long_text());
-    let mut user = User::of(queue);
+    let mut user = User::from_queue(queue);
     user.set("QUEUE_SEGMENT_BYTES", "1048576");
     user.queue(&["keygen", "--cluster", data::KEY]).with_code(0);
     user.set("QUEUE_CLUSTER_KEY_FILE", data::KEY);
@@ -184,7 +184,7 @@ fn record_closed(release: &Release, queue: &Path) {
 
 /// Has the release go on with what it stored, and writes what it answers to these lines.
 fn record_answers(release: &Release, stored: &str, queue: &Path, lines: &[&str], named: &Named) {
-    let mut user = User::of(queue);
+    let mut user = User::from_queue(queue);
     let server = data::open(&mut user, release, stored).unwrap();
     let lines: Vec<_> = lines.iter().map(|line| filled(line, named)).collect();
     let lines = lines.iter().map(String::as_str);

@@ -66,9 +66,10 @@ impl Release {
         let listed = part(&corrected, name).into_iter().chain(part(&changed, name));
         let listed: BTreeSet<_> = listed.filter(|line| !line.starts_with(' ')).collect();
         // What stands below the first line of a difference explains it.
-        let found: BTreeSet<_> = differences.iter().filter_map(|it| it.lines().next()).collect();
+        let found: BTreeSet<_> =
+            differences.iter().filter_map(|difference| difference.lines().next()).collect();
         let is_listed = |difference: &str| listed.iter().any(|entry| covers(entry, difference));
-        let is_broken = |it: &&String| it.lines().next().is_some_and(|it| !is_listed(it));
+        let is_broken = |text: &&String| text.lines().next().is_some_and(|line| !is_listed(line));
         let mut broken: Vec<_> = differences.iter().filter(is_broken).map(String::as_str).collect();
         if broken.len() > SHOWN_MAX {
             broken.splice(SHOWN_MAX.., ["… and more, which may follow from these."]);
@@ -76,7 +77,7 @@ impl Release {
         let stale: Vec<_> = listed
             .iter()
             .copied()
-            .filter(|entry| !found.iter().any(|it| covers(entry, it)))
+            .filter(|entry| !found.iter().any(|text| covers(entry, text)))
             .collect();
         let release = self.0.file_name().unwrap().display();
         let list = format!("tests/released/{release}/{CORRECTED}");

@@ -87,20 +87,20 @@ pub(crate) fn ask<'line>(
         let (name, request) = name_of(line.trim_start_matches("* "));
         let request = filled(request, named);
         if let Some(request) = request.strip_prefix("& ") {
-            let asked = Asked::new(user, port, request);
-            asked.await_beginning();
-            beside.push((steps.len() + beside.len(), line, asked));
+            let request = Asked::new(user, port, request);
+            request.await_beginning();
+            beside.push((steps.len() + beside.len(), line, request));
             continue;
         }
         let step = Asked::new(user, port, &request).answered(line);
         named.extend(name.map(|name| (name.to_owned(), step.answer.clone())));
         steps.push(step);
     }
-    for (place, line, asked) in beside {
-        if let Asked::Command(child) = &asked {
+    for (position, line, request) in beside {
+        if let Asked::Command(child) = &request {
             signal(child, Signal::TERM);
         }
-        steps.insert(place, asked.answered(line));
+        steps.insert(position, request.answered(line));
     }
     steps
 }
@@ -171,16 +171,16 @@ impl Asked {
                     headers.filter(|(name, _)| !UNRECORDED.contains(&name.as_str())).collect();
                 let media = headers.get("content-type").map_or("", String::as_str);
                 let text = String::from_utf8_lossy(body).into_owned();
-                let answer = readings::of_body(media, &text);
+                let response = readings::of_body(media, &text);
                 let code = head.split(' ').nth(1).and_then(|code| code.parse().ok());
-                Step { line, code, headers, answer, error: Value::Null, text }
+                Step { line, code, headers, answer: response, error: Value::Null, text }
             }
             Self::Command(child) => {
-                let said = finish(child);
-                let answer = readings::of_stdout(request, &said.stdout);
-                let error = serde_json::from_str(&said.stderr).unwrap_or_default();
-                let (headers, text) = (BTreeMap::new(), said.stderr);
-                Step { line, code: said.code, headers, answer, error, text }
+                let output = finish(child);
+                let response = readings::of_stdout(request, &output.stdout);
+                let error = serde_json::from_str(&output.stderr).unwrap_or_default();
+                let (headers, text) = (BTreeMap::new(), output.stderr);
+                Step { line, code: output.code, headers, answer: response, error, text }
             }
         }
     }
@@ -191,7 +191,7 @@ fn call(port: u16, method: &str, rest: &str) -> TcpStream {
     let (path, mut body) = rest.split_once(' ').unwrap_or((rest, ""));
     // An answer over HTTP/1.0 comes as it is, not in chunks.
     let mut head = format!("{method} {path} HTTP/1.0\r\n");
-    while let Some((header, rest)) = body.strip_prefix('(').and_then(|it| it.split_once(')')) {
+    while let Some((header, rest)) = body.strip_prefix('(').and_then(|rest| rest.split_once(')')) {
         head.extend([header, "\r\n"]);
         body = rest.trim_start();
     }
@@ -210,7 +210,7 @@ fn call(port: u16, method: &str, rest: &str) -> TcpStream {
 /// The words of a line; what stands between single quotes is one.
 fn words(line: &str) -> Vec<String> {
     let parts = line.split('\'').enumerate();
-    let words = parts.flat_map(|(place, part)| match place % 2 {
+    let words = parts.flat_map(|(position, part)| match position % 2 {
         0 => part.split_whitespace().map(str::to_owned).collect(),
         _ => vec![part.to_owned()],
     });
@@ -233,7 +233,7 @@ impl Step {
             Some((_, action)) => action.starts_with("Get") || action.starts_with("List"),
             None => ["GET ", "get ", "list ", "audit ", "token list "]
                 .iter()
-                .any(|it| self.line.starts_with(it)),
+                .any(|text| self.line.starts_with(text)),
         }
     }
 
@@ -255,7 +255,8 @@ impl Step {
             }
         } else {
             // All else follows from that.
-            let code = |step: &Self| step.code.map_or("a signal".to_owned(), |it| it.to_string());
+            let code =
+                |step: &Self| step.code.map_or("a signal".to_owned(), |code| code.to_string());
             let (was, now) = (code(self), code(is));
             let why = is.text.lines().next().unwrap_or_default();
             found.push(format!("it ended with {was} and ends with {now}\n    {why}"));
@@ -277,12 +278,14 @@ fn name_of(line: &str) -> (Option<&str>, &str) {
 pub(crate) fn filled(text: &str, named: &Named) -> String {
     let (mut filled, mut rest) = (String::new(), text);
     while let Some((before, after)) = rest.split_once('$') {
-        let is_part = |letter: char| letter.is_ascii_alphanumeric() || matches!(letter, '.' | '_');
-        let end = after.find(|letter| !is_part(letter)).unwrap_or(after.len());
+        let is_part =
+            |character: char| character.is_ascii_alphanumeric() || matches!(character, '.' | '_');
+        let end = after.find(|character| !is_part(character)).unwrap_or(after.len());
         let (reference, left) = after.split_at(end);
         let (name, fields) = reference.split_once('.').unwrap_or((reference, ""));
-        let value =
-            named.get(name).and_then(|it| it.pointer(&format!("/{}", fields.replace('.', "/"))));
+        let value = named
+            .get(name)
+            .and_then(|value| value.pointer(&format!("/{}", fields.replace('.', "/"))));
         filled.push_str(before);
         match value {
             Some(Value::String(text)) => filled.push_str(text),

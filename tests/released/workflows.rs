@@ -138,7 +138,7 @@ fn workflows_in_a_snapshot_or_a_backup_of_0_7_finish_and_repeat_no_step() {
 
 fn finish_all(stored: &str) {
     let release = Release::all().into_iter().find(|release| release.log_version() == 9).unwrap();
-    let mut user = User::of(built());
+    let mut user = User::from_queue(built());
     let server = data::open(&mut user, &release, stored).unwrap();
     let api = Api { server, user };
     let functions = functions();

@@ -7,12 +7,12 @@ pub fn as_derived(mut document: Value) -> Value {
     let named = document["components"]["schemas"].clone();
     let schemas = document.pointer_mut("/components/schemas").and_then(Value::as_object_mut);
     for schema in
-        schemas.into_iter().flat_map(|it| it.values_mut().filter_map(Value::as_object_mut))
+        schemas.into_iter().flat_map(|schema| schema.values_mut().filter_map(Value::as_object_mut))
     {
         if let Some(Value::Array(descriptions)) = schema.remove("x-enum-descriptions") {
             let values = schema.remove("enum").unwrap_or_default();
             let choice =
-                |(at, it)| json!({"type": "string", "const": values[at], "description": it});
+                |(at, value)| json!({"type": "string", "const": values[at], "description": value});
             schema.remove("type");
             schema.insert("oneOf".into(), descriptions.iter().enumerate().map(choice).collect());
         }

@@ -35,7 +35,8 @@ fn is_host(text: &str) -> bool {
 /// A sentence that says what is wrong.
 pub fn base_url(text: &str) -> Result<String, String> {
     let Some((scheme, rest)) = text.split_once("://") else {
-        return host_port(text.strip_suffix('/').unwrap_or(text)).map(|it| format!("http://{it}"));
+        return host_port(text.strip_suffix('/').unwrap_or(text))
+            .map(|host_port| format!("http://{host_port}"));
     };
     if !matches!(scheme, "http" | "https") {
         return Err("an address is not `http://host:port`".to_owned());

@@ -159,7 +159,7 @@ impl<R: Batchable> std::fmt::Debug for Batcher<R> {
 
 impl<R: Batchable> Batcher<R> {
     /// Sends a request with the next batch, and waits for the request's own response.
-    pub(super) async fn ask(
+    pub(super) async fn send_request(
         self: &Arc<Self>,
         client: &Client,
         request: R,
@@ -224,14 +224,14 @@ async fn send<R: Batchable>(
 ) -> Vec<Result<R::Answer, ClientError>> {
     let error = match R::send(client, requests).await {
         Ok(items) if items.len() == requests.len() => {
-            return items.into_iter().map(answer_of).collect();
+            return items.into_iter().map(parse_response).collect();
         }
         Ok(items) => ClientError::Unknown {
             reason: format!("{} answers came to {} requests", items.len(), requests.len()),
         },
         Err(error) => error,
     };
-    if requests.len() == 1 || error.may_be_answered_yet() {
+    if requests.len() == 1 || error.may_still_get_response() {
         return requests.iter().map(|_| Err(error.clone())).collect();
     }
     // One request may have caused the refusal of the whole batch. So send each request alone, to get its own
@@ -243,7 +243,7 @@ async fn send<R: Batchable>(
     responses
 }
 
-fn answer_of<A>(item: Item<A>) -> Result<A, ClientError> {
+fn parse_response<A>(item: Item<A>) -> Result<A, ClientError> {
     match item {
         Item::Done(response) => Ok(response),
         Item::Refused(refusal) => Err(ClientError::Api(Box::new(refusal.alone()))),

@@ -231,10 +231,10 @@ impl Client {
         items: Vec<HeartbeatItem>,
         wait: Duration,
     ) -> Option<HeartbeatResponse> {
-        self.try_news(worker, || items.clone(), wait).await.ok()
+        self.try_next_update(worker, || items.clone(), wait).await.ok()
     }
 
-    pub(super) async fn try_news(
+    pub(super) async fn try_next_update(
         &self,
         worker: &WorkerId,
         items: impl Fn() -> Vec<HeartbeatItem> + Send + Sync,
@@ -248,7 +248,7 @@ impl Client {
             }
             // A server that is shutting down responds at once.
             Ok(_) => Some(NEWS_PAUSE).filter(|_| begun.elapsed() < wait / 2),
-            Err(error) if error.may_be_answered_yet() => Some(NEWS_PAUSE),
+            Err(error) if error.may_still_get_response() => Some(NEWS_PAUSE),
             Err(error) if error.is_unauthorized() => Some(RETRY_NEWS_PAUSE),
             Err(ClientError::BadAnswer { .. }) => Some(RETRY_NEWS_PAUSE),
             Err(_) => Some(NO_NEWS_PAUSE),
@@ -319,8 +319,9 @@ impl Client {
             ),
             body: Bytes::new(),
         };
-        let has_changed =
-            |it: &GetResponse| it.cursor.as_deref() != cursor || is_terminal(it.job.state);
+        let has_changed = |response: &GetResponse| {
+            response.cursor.as_deref() != cursor || is_terminal(response.job.state)
+        };
         self.poll(Method::GET, wait, &render, has_changed).await
     }
 

@@ -35,7 +35,7 @@ impl Client {
         query: &ChildrenQuery,
     ) -> Result<Answer<ChildrenResponse>, ClientError> {
         let ChildrenQuery { name, states, after, limit, token } = query;
-        let name = name.as_ref().map(|it| percent_encoded(it.as_str()));
+        let name = name.as_ref().map(|name| percent_encoded(name.as_str()));
         let parameters = [
             name.map(|name| format!("name={name}")),
             after.map(|after| format!("after={after}")),

@@ -46,7 +46,7 @@ impl Coalescing {
     pub async fn add(&self, mut job: AddRequest) -> Result<AddedItem, ClientError> {
         job.work_id.get_or_insert_with(fresh_job_id);
         ensure_payload(&mut job);
-        let added = self.adds.ask(&self.client, job).await?;
+        let added = self.adds.send_request(&self.client, job).await?;
         // Another task has sent the batch, and doesn't know which job this task runs.
         crate::merges::warn(&added.work_id, added.duplicate, None);
         Ok(added)
@@ -61,7 +61,7 @@ impl Coalescing {
         mut request: CompleteRequest,
     ) -> Result<SettleResponse, ClientError> {
         request.then.iter_mut().for_each(ensure_payload);
-        self.completions.ask(&self.client, request).await
+        self.completions.send_request(&self.client, request).await
     }
 
     /// Completes a job, and claims the next job like [`Client::complete_and_claim`]. Dropping the future doesn't cancel
@@ -76,7 +76,7 @@ impl Coalescing {
     ) -> Result<(SettleResponse, Option<Work>), ClientError> {
         complete.then.iter_mut().for_each(ensure_payload);
         let both = CompleteAndClaim { complete, claim };
-        let (ended, grant) = self.completions_and_claims.ask(&self.client, both).await?;
+        let (ended, grant) = self.completions_and_claims.send_request(&self.client, both).await?;
         Ok((ended, grant.take()))
     }
 
@@ -90,7 +90,7 @@ impl Coalescing {
         if claim.request_id.is_some() {
             return Ok(self.client.claim(claim).await?.value.work);
         }
-        self.claims.ask(&self.client, claim).await
+        self.claims.send_request(&self.client, claim).await
     }
 
     /// Ends all combined claims, also later ones. Jobs that were already granted still reach their callers.

@@ -20,7 +20,8 @@ use crate::{
 async fn every_conversation_goes_as_it_does_for_the_other_clients() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../conversations");
     let files = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
-    let scripts = files.filter(|file| file.extension().is_some_and(|it| it == "json"));
+    let scripts =
+        files.filter(|file| file.extension().is_some_and(|extension| extension == "json"));
     let mut played = 0;
     for file in scripts {
         let script: Value = serde_json::from_slice(&fs::read(&file).unwrap()).unwrap();
@@ -44,22 +45,22 @@ async fn play(name: &str, script: &Value) {
     let lasted = begun.elapsed();
     match (came, &script["fails_with"]) {
         (Ok(came), Value::Null) => {
-            for (key, wanted) in script["comes_to"].as_object().unwrap() {
-                assert_eq!(&came[key], wanted, "{name}: {key}");
+            for (key, expected) in script["comes_to"].as_object().unwrap() {
+                assert_eq!(&came[key], expected, "{name}: {key}");
             }
         }
-        (Err(error), wanted) if wanted["code"] == "unknown" => {
+        (Err(error), expected) if expected["code"] == "unknown" => {
             let is_unknown = match &error {
                 ClientError::Api(error) => error.applied == Applied::Unknown,
                 other => matches!(other, ClientError::Unknown { .. }),
             };
             assert!(is_unknown, "{name}: {error}");
         }
-        (Err(ClientError::Api(error)), wanted) => {
-            let told = json!({"code": error.code, "message": error.error, "field": error.details.get("field")});
-            assert_eq!(&told, wanted, "{name}");
+        (Err(ClientError::Api(error)), expected) => {
+            let reported = json!({"code": error.code, "message": error.error, "field": error.details.get("field")});
+            assert_eq!(&reported, expected, "{name}");
         }
-        (came, wanted) => panic!("{name}: {came:?} instead of {wanted}"),
+        (came, expected) => panic!("{name}: {came:?} instead of {expected}"),
     }
     let within = Duration::from_millis(script["within_ms"].as_u64().unwrap_or(10_000));
     assert!(lasted <= within, "{name}: {lasted:?}");
@@ -67,14 +68,17 @@ async fn play(name: &str, script: &Value) {
         !servers.iter().any(Server::is_misused),
         "{name}: a request in clear, or without the token"
     );
-    let asked: Vec<_> = servers.iter().flat_map(Server::calls).collect();
+    let responses: Vec<_> = servers.iter().flat_map(Server::calls).collect();
     if let Some(requests) = script["requests"].as_u64() {
-        assert_eq!(asked.len() as u64, requests, "{name}: {asked:?}");
+        assert_eq!(responses.len() as u64, requests, "{name}: {responses:?}");
     }
-    if let Some(place) = script["all_have"].as_str() {
-        let place = format!("/{}", place.replace('.', "/"));
-        let same: Vec<_> = asked.iter().map(|(_, body)| body.pointer(&place)).collect();
-        assert!(same[0].is_some() && same.iter().all(|it| *it == same[0]), "{name}: {same:?}");
+    if let Some(location) = script["all_have"].as_str() {
+        let location = format!("/{}", location.replace('.', "/"));
+        let same: Vec<_> = responses.iter().map(|(_, body)| body.pointer(&location)).collect();
+        assert!(
+            same[0].is_some() && same.iter().all(|value| *value == same[0]),
+            "{name}: {same:?}"
+        );
     }
 }
 

@@ -60,7 +60,7 @@ impl Download {
                 Ok(Some(Err(error))) => return Some(Err(self.broken_off(&innermost(&error)))),
                 Ok(Some(Ok(frame))) => frame,
             };
-            self.source.note_sign_of_life();
+            self.source.record_sign_of_life();
             if let Ok(piece) = frame.into_data() {
                 return Some(Ok(piece));
             }

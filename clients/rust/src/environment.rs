@@ -37,10 +37,10 @@ impl Options {
         let [addresses, token, file] =
             ["QUEUE_ADDR", "QUEUE_ACCESS_TOKEN", "QUEUE_ACCESS_TOKEN_FILE"]
                 .map(|name| env::var(name).ok());
-        Self::of(addresses.as_deref(), token, file)
+        Self::new(addresses.as_deref(), token, file)
     }
 
-    fn of(
+    fn new(
         addresses: Option<&str>,
         token: Option<String>,
         token_file: Option<String>,
@@ -124,10 +124,10 @@ mod tests {
 
     #[test]
     fn servers_are_listed_as_for_the_command_line() {
-        let options = Options::of(Some("n1:1, http://n2:2/,"), None, None).unwrap();
+        let options = Options::new(Some("n1:1, http://n2:2/,"), None, None).unwrap();
         assert_eq!(options.addresses, ["http://n1:1/", "http://n2:2/"]);
         for unset in [None, Some("")] {
-            let options = Options::of(unset, Some(String::new()), Some(String::new())).unwrap();
+            let options = Options::new(unset, Some(String::new()), Some(String::new())).unwrap();
             assert_eq!(options.addresses, ["http://127.0.0.1:8770/"]);
         }
     }
@@ -137,10 +137,10 @@ mod tests {
         let token = AccessToken::generate();
         let given = Some(format!(" {}\r\n", token.as_str()));
         assert_eq!(
-            Options::of(None, given.clone(), None).unwrap().access_token,
+            Options::new(None, given.clone(), None).unwrap().access_token,
             Some(token.clone())
         );
-        let as_file = Options::of(None, None, given).unwrap_err().to_string();
+        let as_file = Options::new(None, None, given).unwrap_err().to_string();
         for problem in [as_file, Trust::read(token.as_str()).unwrap_err()] {
             assert!(
                 problem.contains("looks like a token") && !problem.contains(token.secret()),
@@ -154,7 +154,7 @@ mod tests {
         let file = env::temp_dir().join(format!("quorate-{}.token", crate::fresh_request_id()));
         let [old, new] = [(); 2].map(|()| AccessToken::generate());
         std::fs::write(&file, old.as_str()).unwrap();
-        let options = Options::of(None, None, Some(file.display().to_string())).unwrap();
+        let options = Options::new(None, None, Some(file.display().to_string())).unwrap();
         std::fs::write(&file, format!("{}\n", new.as_str())).unwrap();
         let read = options.access_token.as_ref().and_then(AccessToken::read_again);
         std::fs::remove_file(&file).unwrap();
@@ -163,13 +163,13 @@ mod tests {
 
     #[test]
     fn an_error_names_its_variable() {
-        let told = |addresses, file: Option<&str>| {
-            Options::of(addresses, None, file.map(str::to_owned)).unwrap_err().to_string()
+        let report_of = |addresses, file: Option<&str>| {
+            Options::new(addresses, None, file.map(str::to_owned)).unwrap_err().to_string()
         };
-        assert_eq!(told(Some("n1"), None), "QUEUE_ADDR: `n1` is not `host:port`");
-        let problem = told(None, Some("/nowhere/token"));
+        assert_eq!(report_of(Some("n1"), None), "QUEUE_ADDR: `n1` is not `host:port`");
+        let problem = report_of(None, Some("/nowhere/token"));
         assert!(problem.starts_with("QUEUE_ACCESS_TOKEN_FILE: /nowhere/token: "), "{problem}");
-        let problem = Options::of(None, Some("short".to_owned()), None).unwrap_err().to_string();
+        let problem = Options::new(None, Some("short".to_owned()), None).unwrap_err().to_string();
         assert!(problem.starts_with("QUEUE_ACCESS_TOKEN: an access token must have"), "{problem}");
     }
 }

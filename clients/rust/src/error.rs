@@ -45,7 +45,7 @@ impl ClientError {
     }
 
     /// Whether the same call may succeed later.
-    pub fn may_be_answered_yet(&self) -> bool {
+    pub fn may_still_get_response(&self) -> bool {
         match self {
             Self::Api(error) => error.retryable,
             Self::Unreachable { .. } | Self::Unknown { .. } => true,

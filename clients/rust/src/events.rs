@@ -102,10 +102,17 @@ impl EventsRequest {
 
 impl Client {
     /// Listens to events at any address that responds. Sends nothing yet.
-    pub fn events(&self, wanted: EventsRequest) -> Events {
+    pub fn events(&self, request: EventsRequest) -> Events {
         let options = self.transport.options();
         let trust = self.transport.trust.clone();
-        Events { options, trust, wanted, open: None, lost_at: Instant::now(), listened_at: None }
+        Events {
+            options,
+            trust,
+            wanted: request,
+            open: None,
+            lost_at: Instant::now(),
+            listened_at: None,
+        }
     }
 }
 
@@ -172,7 +179,7 @@ impl Events {
                 }
                 Err(error) => {
                     let is_over = self.lost_at.elapsed() >= timeout;
-                    if is_over || !error.may_be_answered_yet() {
+                    if is_over || !error.may_still_get_response() {
                         return Err(error);
                     }
                     sleep(jittered(PAUSE)).await;
@@ -344,14 +351,14 @@ mod tests {
             access_token: None,
         });
         let mut events = client.events(EventsRequest::default());
-        let told = |address: &Uri| StreamItem::Listening { address: address.to_string() };
-        assert_eq!(events.next().await.unwrap(), told(&first.1));
+        let report_of = |address: &Uri| StreamItem::Listening { address: address.to_string() };
+        assert_eq!(events.next().await.unwrap(), report_of(&first.1));
         let StreamItem::Lost { address, reason } = events.next().await.unwrap() else {
             panic!("lost")
         };
         assert_eq!(address, first.1.to_string());
         assert!(reason.contains("does not answer at all"), "{reason}");
-        assert_eq!(events.next().await.unwrap(), told(&second.1));
+        assert_eq!(events.next().await.unwrap(), report_of(&second.1));
         assert_eq!(events.last_id(), Some("r-1"));
     }
 
@@ -380,8 +387,8 @@ mod tests {
             patience: Duration::from_secs(30),
             access_token: None,
         });
-        let told = client.events(EventsRequest::default()).next().await.unwrap();
-        assert_eq!(told, StreamItem::Listening { address: address.to_string() });
+        let stream_item = client.events(EventsRequest::default()).next().await.unwrap();
+        assert_eq!(stream_item, StreamItem::Listening { address: address.to_string() });
         drop(serving.await.unwrap());
     }
 

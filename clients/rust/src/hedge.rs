@@ -46,7 +46,7 @@ impl<'a, T> HedgedRequest<'a, T> {
         begin: impl Fn(usize) -> Option<AttemptFuture<'a, T>>,
     ) -> Option<FinishedAttempt<T>> {
         loop {
-            if self.under_way.is_empty() && !self.ask_another(&begin) {
+            if self.under_way.is_empty() && !self.try_another_server(&begin) {
                 return None;
             }
             let has_another = self.left.len() > 0;
@@ -54,13 +54,16 @@ impl<'a, T> HedgedRequest<'a, T> {
                 biased;
                 ended = first_to_end(&mut self.under_way) => return Some(ended),
                 () = self.hedge_signal.notified(), if has_another => {
-                    self.ask_another(&begin);
+                    self.try_another_server(&begin);
                 }
             }
         }
     }
 
-    fn ask_another(&mut self, begin: impl Fn(usize) -> Option<AttemptFuture<'a, T>>) -> bool {
+    fn try_another_server(
+        &mut self,
+        begin: impl Fn(usize) -> Option<AttemptFuture<'a, T>>,
+    ) -> bool {
         let attempt =
             self.left.next().and_then(|server_index| Some((server_index, begin(server_index)?)));
         let has_begun = attempt.is_some();

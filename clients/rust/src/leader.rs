@@ -37,7 +37,7 @@ pub(super) enum Role {
 
 impl Role {
     /// The role that a response shows. `None` if its server knows no leader, is unavailable or refuses this client.
-    pub(super) fn of<B>(response: &Response<B>) -> Option<Self> {
+    pub(super) fn from_response<B>(response: &Response<B>) -> Option<Self> {
         let (status, headers) = (response.status(), response.headers());
         let is_denied = matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
         let (node, leader) = (headers.get("x-queue-node")?, headers.get("x-queue-leader")?);
@@ -100,7 +100,7 @@ impl LeaderSearch {
     }
 
     /// Notes that the follower has responded to the request of this time.
-    pub(super) fn note_watch_response(&mut self, asked_at: Instant) {
+    pub(super) fn record_watch_response(&mut self, asked_at: Instant) {
         self.next_watch = Some(asked_at + WATCH_INTERVAL);
     }
 }

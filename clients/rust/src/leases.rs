@@ -180,7 +180,8 @@ impl Lease {
         let client = self.leases.held.client();
         let request = ReleaseRequest::new(self.work_id.clone(), self.token);
         let release = async {
-            while client.release(&request).await.is_err_and(|error| error.may_be_answered_yet()) {
+            while client.release(&request).await.is_err_and(|error| error.may_still_get_response())
+            {
                 sleep(CONFIRM_PAUSE).await;
             }
         };
@@ -244,9 +245,9 @@ impl LeasesInner {
             let beats =
                 HeartbeatRequest { node_id: Some(self.worker.clone()), items, wait_ms: None };
             match self.client().heartbeat(&beats).await {
-                Ok(response) => self.note(&response.value, begun),
+                Ok(response) => self.record(&response.value, begun),
                 Err(error) => {
-                    self.table().miss(beats.items, error.may_be_answered_yet(), now());
+                    self.table().miss(beats.items, error.may_still_get_response(), now());
                     self.status.send_modify(|status| status.error = Some(error));
                 }
             }
@@ -256,12 +257,12 @@ impl LeasesInner {
     /// Waits for news of cancelled and lost jobs while the worker holds or expects jobs.
     async fn listen(&self) {
         loop {
-            self.until(|table| table.needs_news().then_some(Duration::ZERO)).await;
+            self.until(|table| table.needs_update().then_some(Duration::ZERO)).await;
             let begun = now();
-            self.change(LeaseTable::note_call);
+            self.change(LeaseTable::record_call);
             let items = || self.table().all();
-            match self.client().try_news(&self.worker, items, NEWS_WITHIN).await {
-                Ok(news) => self.note(&news, begun),
+            match self.client().try_next_update(&self.worker, items, NEWS_WITHIN).await {
+                Ok(news) => self.record(&news, begun),
                 Err(error) if error.is_unauthorized() => {
                     self.status.send_modify(|status| status.error = Some(error));
                 }
@@ -280,8 +281,8 @@ impl LeasesInner {
     }
 
     /// Updates the leases after a response to a request that was sent at `asked`.
-    fn note(&self, response: &HeartbeatResponse, asked: Duration) {
-        self.change(|table| table.note(response, asked));
+    fn record(&self, response: &HeartbeatResponse, requested: Duration) {
+        self.change(|table| table.record(response, requested));
         self.status.send_if_modified(|status| {
             let is_new = status.error.is_some() || status.drain != response.drain;
             *status = HeartbeatStatus { drain: response.drain, error: None };

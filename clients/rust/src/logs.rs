@@ -27,7 +27,7 @@ impl Client {
     ) -> Result<Answer<LogsResponse>, ClientError> {
         let LogsQuery { token, offset, tail_bytes } = query;
         let parameters =
-            [("token", token.map(|it| it.0)), ("offset", offset), ("tail_bytes", tail_bytes)];
+            [("token", token.map(|token| token.0)), ("offset", offset), ("tail_bytes", tail_bytes)];
         let query: Vec<String> = parameters
             .iter()
             .filter_map(|(name, value)| Some(format!("{name}={}", (*value)?)))

@@ -16,7 +16,7 @@ use crate::{
     wire::queue::{JobId, QueueName, ScheduleName, ShareName, TokenName, WorkerId},
     wire::{
         AccessResponse, AccessToken, AnnounceRequest, AnnounceResponse, AuditResponse,
-        AwsKeyResponse, BulkAmong, BulkDeed, BulkRequest, BulkResponse, ChangeRequest,
+        AwsKeyResponse, BulkRequest, BulkResponse, BulkSelection, BulkVerb, ChangeRequest,
         ChangeResponse, CloseRequest, CompactResponse, CountResponse, CreateTokenRequest,
         CreateTokenResponse, DeadLettersResponse, DiscardRequest, DiscardResponse, ErrorsResponse,
         GossipKeysResponse, ListForm, ListOrder, ListResponse, OperationRequest, PauseQueueRequest,
@@ -33,23 +33,24 @@ const SLOW_CALL_TIMEOUT: Duration = Duration::from_hours(1);
 
 impl Client {
     /// A page of the jobs that match, in the order in which they were added. With `past.archived`, also of the server's archive.
-    pub async fn list(&self, wanted: &ListRequest) -> Result<Answer<ListResponse>, ClientError> {
-        self.search(wanted, &wanted.path("/work/list")).await
+    pub async fn list(&self, request: &ListRequest) -> Result<Answer<ListResponse>, ClientError> {
+        self.search(request, &request.path("/work/list")).await
     }
 
     /// Like [`Client::list`], in another form: `ListForm::default().newest_first().brief()`. All pages of a list need the
     /// same order.
     pub async fn list_as(
         &self,
-        wanted: &ListRequest,
+        request: &ListRequest,
         form: ListForm,
     ) -> Result<Answer<ListResponse>, ClientError> {
         let order = if form.order == ListOrder::Newest { "&order=newest" } else { "" };
         let brief = if form.brief { "&brief=true" } else { "" };
         let preview = if form.preview { "&preview=true" } else { "" };
-        let retrying = form.retrying.map(|it| format!("&retrying={it}")).unwrap_or_default();
-        let path = wanted.path("/work/list") + order + brief + preview + &retrying;
-        self.search(wanted, &path).await
+        let retrying =
+            form.retrying.map(|retrying| format!("&retrying={retrying}")).unwrap_or_default();
+        let path = request.path("/work/list") + order + brief + preview + &retrying;
+        self.search(request, &path).await
     }
 
     /// Makes the server read its configuration, access tokens and gossip keys again. Only works on the server's machine.
@@ -64,25 +65,25 @@ impl Client {
     }
 
     /// The number of jobs that match. Ignores `limit` and `after`.
-    pub async fn count(&self, wanted: &ListRequest) -> Result<Answer<CountResponse>, ClientError> {
-        self.search(wanted, &wanted.path("/work/count")).await
+    pub async fn count(&self, request: &ListRequest) -> Result<Answer<CountResponse>, ClientError> {
+        self.search(request, &request.path("/work/count")).await
     }
 
     /// Like [`Client::count`], with the number of jobs in each state.
     pub async fn count_by_state(
         &self,
-        wanted: &ListRequest,
+        request: &ListRequest,
     ) -> Result<Answer<CountResponse>, ClientError> {
-        self.search(wanted, &(wanted.path("/work/count") + "&by=state")).await
+        self.search(request, &(request.path("/work/count") + "&by=state")).await
     }
 
     /// The errors of the jobs that match, in at most `limit` groups. Unless `states` says otherwise, only of failed
     /// jobs.
     pub async fn errors(
         &self,
-        wanted: &ListRequest,
+        request: &ListRequest,
     ) -> Result<Answer<ErrorsResponse>, ClientError> {
-        self.read(&wanted.path("/work/errors"), RetryPolicy::UntilDeadline).await
+        self.read(&request.path("/work/errors"), RetryPolicy::UntilDeadline).await
     }
 
     /// Changes a job that no worker holds. A change without `request_id` gets a new id.
@@ -104,7 +105,7 @@ impl Client {
     /// Like [`Client::bulk`], for the jobs with the given ids that also match the filter.
     pub async fn bulk_among(
         &self,
-        mut bulk: BulkAmong,
+        mut bulk: BulkSelection,
     ) -> Result<Answer<BulkResponse>, ClientError> {
         bulk.request.request_id.get_or_insert_with(fresh_request_id);
         self.send_bulk(bulk.request.deed, json(&bulk)).await
@@ -445,10 +446,10 @@ impl Client {
     /// Reads a list or a count of jobs.
     async fn search<T: DeserializeOwned>(
         &self,
-        wanted: &ListRequest,
+        request: &ListRequest,
         path: &str,
     ) -> Result<Answer<T>, ClientError> {
-        if wanted.past.archived == Some(true) {
+        if request.past.archived == Some(true) {
             return self.slow_call(Method::GET, path, Bytes::new()).await;
         }
         self.read(path, RetryPolicy::UntilDeadline).await
@@ -456,11 +457,11 @@ impl Client {
 
     async fn send_bulk(
         &self,
-        deed: BulkDeed,
+        verb: BulkVerb,
         body: Bytes,
     ) -> Result<Answer<BulkResponse>, ClientError> {
         // A discard may search the archives of all servers.
-        if deed == BulkDeed::Discard {
+        if verb == BulkVerb::Discard {
             return self.slow_call(Method::POST, "/work/bulk", body).await;
         }
         self.write(Method::POST, "/work/bulk", body).await

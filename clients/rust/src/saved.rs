@@ -15,7 +15,7 @@ use crate::{
         SavedQuery, SavedResponse, SendRequest, SendResponse, SettleResponse, WaitRequest,
         WaitResponse, WakeRequest, WakeResponse, percent_encoded,
     },
-    worker::resume::{ResumeEvent, note, note_read},
+    worker::resume::{ResumeEvent, note, record_read},
 };
 
 impl Client {
@@ -25,7 +25,7 @@ impl Client {
         work_id: &JobId,
         query: &SavedQuery,
     ) -> Result<Answer<SavedResponse>, ClientError> {
-        note_read(work_id);
+        record_read(work_id);
         let workflow = query.workflow.then(|| "workflow=true".to_owned());
         let messages = query.messages.then(|| "messages=true".to_owned());
         let token = query.token.map(|token| format!("token={}", token.0));

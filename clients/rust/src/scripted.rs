@@ -86,7 +86,8 @@ impl Server {
     async fn respond(self, stream: TcpStream, script: Vec<Reply>, tls: Option<TlsAcceptor>) {
         let token = tls.is_some().then(|| format!("Bearer {}", key().operator_token()));
         let service = service_fn(|request: Request<Incoming>| {
-            let given = request.headers().get("authorization").map(|it| it.to_str().unwrap());
+            let given =
+                request.headers().get("authorization").map(|header| header.to_str().unwrap());
             self.is_misused
                 .fetch_or(token.is_some() && given != token.as_deref(), Ordering::Relaxed);
             let write_reply = self.write_reply.lock().unwrap().clone();
@@ -142,17 +143,19 @@ async fn reply(
     names: Option<[&'static str; 3]>,
 ) -> Result<Response<Full<Bytes>>, std::io::Error> {
     let path = request.uri().to_string();
-    let hold =
-        request.headers().get("x-queue-hold-ms").and_then(|it| it.to_str().ok()?.parse().ok());
+    let hold = request
+        .headers()
+        .get("x-queue-hold-ms")
+        .and_then(|header| header.to_str().ok()?.parse().ok());
     let body = request.into_body().collect().await.unwrap().to_bytes();
     let body: Value = serde_json::from_slice(&body).unwrap_or_default();
     let work_id = body["items"][0]["work_id"].to_string();
-    let place = {
+    let position = {
         let mut seen = seen.lock().unwrap();
         seen.push((path, body));
         seen.len() - 1
     };
-    let reply = match script[place.min(script.len() - 1)].clone() {
+    let reply = match script[position.min(script.len() - 1)].clone() {
         Reply::Slowly(_) if hold < Some(4000_u64) => refuse(Code::OutcomeUnknown),
         reply => reply,
     };

@@ -93,7 +93,7 @@ impl Servers {
     }
 
     /// Notes that a commit took seconds, or longer than its server could wait.
-    pub(super) fn note_slow_commit(&self) {
+    pub(super) fn record_slow_commit(&self) {
         *self.slow_commit.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
     }
 
@@ -188,7 +188,7 @@ impl Servers {
         self.server(server_index).liveness().role.clone()
     }
 
-    pub(super) fn note_role(&self, server_index: usize, role: Option<Role>) {
+    pub(super) fn record_role(&self, server_index: usize, role: Option<Role>) {
         self.server(server_index).liveness().role = role;
     }
 
@@ -200,13 +200,13 @@ impl Servers {
     }
 
     /// Notes that a server did what it was asked, or said that it could.
-    pub(super) fn note_healthy(&self, server_index: usize) {
+    pub(super) fn record_healthy(&self, server_index: usize) {
         self.server(server_index).liveness().well = Some(Instant::now());
     }
 
     /// Notes that a server responded, and isn't about to stop.
-    pub(super) fn note_response(&self, server_index: usize) {
-        self.note_sign_of_life(server_index);
+    pub(super) fn record_response(&self, server_index: usize) {
+        self.record_sign_of_life(server_index);
         self.server(server_index).liveness().failed = None;
     }
 
@@ -216,7 +216,7 @@ impl Servers {
     }
 
     /// Notes that a server did not respond, or said that it is about to stop. Its name may have moved.
-    pub(super) fn note_failure(&self, server_index: usize) {
+    pub(super) fn record_failure(&self, server_index: usize) {
         let server = self.server(server_index);
         server.liveness().failed = Some(Instant::now());
         server.liveness().role = None;
@@ -229,7 +229,7 @@ impl Servers {
         self.server(server_index).liveness().last_contact.is_some()
     }
 
-    pub(super) fn note_sign_of_life(&self, server_index: usize) {
+    pub(super) fn record_sign_of_life(&self, server_index: usize) {
         self.server(server_index).liveness().last_contact = Some(Instant::now());
     }
 
@@ -272,12 +272,12 @@ impl Servers {
             }
             looked = now;
             if ask().await {
-                self.note_sign_of_life(server_index);
+                self.record_sign_of_life(server_index);
                 continue;
             }
             server.liveness().was_silent = Some(looked);
             if self.has_another(server_index) {
-                return self.note_failure(server_index);
+                return self.record_failure(server_index);
             }
         }
     }
@@ -337,8 +337,9 @@ fn port(address: &Uri) -> u16 {
 impl Liveness {
     /// Whether the server was asked after `since` and has sent nothing since it was asked.
     fn is_known_to_be_silent(&self, since: Instant) -> bool {
-        self.was_silent
-            .is_some_and(|asked| asked >= since && self.last_contact.is_none_or(|at| at < asked))
+        self.was_silent.is_some_and(|requested_at| {
+            requested_at >= since && self.last_contact.is_none_or(|at| at < requested_at)
+        })
     }
 }
 
@@ -366,10 +367,10 @@ mod tests {
         assert_eq!(servers.by_preference(), [0, 1, 2]);
         servers.prefer(1);
         assert_eq!(servers.by_preference(), [1, 2, 0]);
-        servers.note_failure(1);
-        servers.note_failure(2);
+        servers.record_failure(1);
+        servers.record_failure(2);
         assert_eq!(servers.by_preference(), [0, 1, 2]);
-        servers.note_response(2);
+        servers.record_response(2);
         assert_eq!(servers.by_preference(), [2, 0, 1]);
         advance(AVOIDED_FOR).await;
         assert_eq!(servers.by_preference(), [1, 2, 0]);
@@ -402,10 +403,10 @@ mod tests {
     // call asks it, once after each silence, and both calls give up when it doesn't respond.
     #[tokio::test(start_paused = true)]
     async fn a_silent_server_is_asked_by_one_call_and_given_up_by_all() {
-        let (servers, asked) = (three(), AtomicU32::new(0));
+        let (servers, requested) = (three(), AtomicU32::new(0));
         let is_alive = AtomicBool::new(true);
         let ask = || {
-            asked.fetch_add(1, Ordering::Relaxed);
+            requested.fetch_add(1, Ordering::Relaxed);
             ready(is_alive.load(Ordering::Relaxed))
         };
         let begun = Instant::now();
@@ -414,10 +415,10 @@ mod tests {
         };
         tokio::pin!(both);
         assert!(timeout(QUIET * 10 + QUIET / 2, &mut both).await.is_err());
-        assert_eq!(asked.load(Ordering::Relaxed), 11);
+        assert_eq!(requested.load(Ordering::Relaxed), 11);
         is_alive.store(false, Ordering::Relaxed);
         timeout(QUIET, &mut both).await.unwrap();
-        assert_eq!(asked.load(Ordering::Relaxed), 12);
+        assert_eq!(requested.load(Ordering::Relaxed), 12);
         assert_eq!(servers.by_preference(), [1, 2, 0]);
     }
 
@@ -429,7 +430,7 @@ mod tests {
         tokio::pin!(waiting);
         for _ in 0..20 {
             assert!(timeout(FIRST_PROBE_AFTER * 2 / 3, &mut waiting).await.is_err());
-            servers.note_response(0);
+            servers.record_response(0);
         }
         timeout(QUIET, &mut waiting).await.unwrap();
     }
@@ -438,8 +439,8 @@ mod tests {
     async fn nobody_is_given_up_while_all_others_are() {
         let servers = three();
         let begun = Instant::now();
-        servers.note_failure(1);
-        servers.note_failure(2);
+        servers.record_failure(1);
+        servers.record_failure(2);
         let waiting = servers.hangs(0, begun, QUIET, || ready(false));
         tokio::pin!(waiting);
         assert!(timeout(QUIET * 4, &mut waiting).await.is_err());
@@ -459,7 +460,7 @@ mod tests {
         tokio::pin!(waiting);
         for pause in [FIRST_PROBE_AFTER, QUIET, QUIET, QUIET] {
             assert!(timeout(pause, &mut waiting).await.is_err());
-            servers.note_healthy(0);
+            servers.record_healthy(0);
         }
         timeout(QUIET * 3, &mut waiting).await.unwrap();
     }

@@ -91,7 +91,7 @@ impl Drop for UndeliveredJob {
 
 impl SharedClaims {
     /// Waits for a job as long as the claim says; `None` if no job came.
-    pub(super) async fn ask(
+    pub(super) async fn send_request(
         self: &Arc<Self>,
         client: &Client,
         claim: ClaimRequest,

@@ -299,14 +299,14 @@ impl Transport {
         if must_search {
             for &index in &order[1..] {
                 let transport = self.clone();
-                tokio::spawn(async move { transport.ask_role(index, ASK_TIMEOUT).await });
+                tokio::spawn(async move { transport.query_role(index, ASK_TIMEOUT).await });
             }
         }
         None
     }
 
     /// Refreshes a server's role, unless the server has failed recently. Returns whether it responded.
-    async fn ask_role(&self, server_index: usize, time_limit: Duration) -> bool {
+    async fn query_role(&self, server_index: usize, time_limit: Duration) -> bool {
         !self.servers.is_avoided(server_index)
             && timeout(time_limit, self.probe(server_index)).await.unwrap_or(false)
     }
@@ -318,12 +318,12 @@ impl Transport {
             sleep(WATCH_INTERVAL).await;
             let must_ask = self.servers.search().take_watch();
             let asked_at = Instant::now();
-            if must_ask && Box::pin(self.ask_role(route.follower_index, WATCH_PAUSE)).await {
-                self.servers.search().note_watch_response(asked_at);
+            if must_ask && Box::pin(self.query_role(route.follower_index, WATCH_PAUSE)).await {
+                self.servers.search().record_watch_response(asked_at);
             }
             let role = self.servers.role(route.follower_index);
             if role.is_some_and(|role| role.leader() != route.leader_name) {
-                return self.servers.note_failure(route.leader_index);
+                return self.servers.record_failure(route.leader_index);
             }
         }
     }
@@ -359,7 +359,7 @@ impl Transport {
                 ended
                     .late
                     .into_iter()
-                    .for_each(|server_index| self.servers.note_failure(server_index));
+                    .for_each(|server_index| self.servers.record_failure(server_index));
             }
             let is_direct = route_to(ended.server_index).is_some();
             match ended.outcome {
@@ -447,12 +447,12 @@ impl Transport {
             _ => false,
         };
         if is_slow {
-            self.servers.note_slow_commit();
+            self.servers.record_slow_commit();
         }
         attempt.unwrap_or_else(|reason| {
             // If the server had less time than this, the call only ran out of its own time.
             if now.elapsed() >= wait + GRACE {
-                self.servers.note_failure(server_index);
+                self.servers.record_failure(server_index);
             }
             AttemptOutcome::Lost(format!("{address} {reason}"))
         })
@@ -491,13 +491,13 @@ impl Transport {
         let Ok(request) = self.request(&Method::GET, server_index, rendered, Duration::ZERO) else {
             return false;
         };
-        let asked = async {
+        let request = async {
             match self.begin(server_index, request).await {
                 // Reads the response to its end, so that the connection can be used again.
                 Ok(response) => match read(&self.address(server_index), response).await {
                     AttemptOutcome::Lost(_) => false,
                     AttemptOutcome::Answered(_) => {
-                        self.servers.note_healthy(server_index);
+                        self.servers.record_healthy(server_index);
                         true
                     }
                     _ => true,
@@ -505,7 +505,7 @@ impl Transport {
                 Err(_) => false,
             }
         };
-        timeout(ASKED_TIMEOUT + network_delay(), asked).await.unwrap_or(false)
+        timeout(ASKED_TIMEOUT + network_delay(), request).await.unwrap_or(false)
     }
 
     /// Opens a response that is read piece by piece, at the first address that gives one. Asks each address once.
@@ -534,7 +534,7 @@ impl Transport {
                     ended
                         .late
                         .into_iter()
-                        .for_each(|server_index| self.servers.note_failure(server_index));
+                        .for_each(|server_index| self.servers.record_failure(server_index));
                     self.servers.prefer(ended.server_index);
                     return Ok(download);
                 }
@@ -607,9 +607,9 @@ impl Transport {
             let reason = match ended {
                 Ok(Ok(response)) => {
                     if is_closing(&response) {
-                        self.servers.note_failure(server_index);
+                        self.servers.record_failure(server_index);
                     } else {
-                        self.servers.note_response(server_index);
+                        self.servers.record_response(server_index);
                         self.servers.prefer(server_index);
                     }
                     return Ok(response);
@@ -621,7 +621,7 @@ impl Transport {
                 )) => why,
                 _ => format!("{} did not answer in time", self.address(server_index)),
             };
-            self.servers.note_failure(server_index);
+            self.servers.record_failure(server_index);
             if !is_read && !is_unsent {
                 return Err(ClientError::Unknown { reason });
             }
@@ -707,11 +707,11 @@ impl Transport {
         request: Request<RequestBody>,
     ) -> Result<Download, AttemptOutcome> {
         let begun = self.begin(server_index, request).await;
-        let response = begun.inspect_err(|_| self.servers.note_failure(server_index))?;
+        let response = begun.inspect_err(|_| self.servers.record_failure(server_index))?;
         if is_closing(&response) {
-            self.servers.note_failure(server_index);
+            self.servers.record_failure(server_index);
         } else {
-            self.servers.note_response(server_index);
+            self.servers.record_response(server_index);
         }
         if response.status().is_success() {
             let source = DownloadSource { transport: self.clone(), server_index };
@@ -730,7 +730,8 @@ impl Transport {
             request.extensions_mut().remove().expect("`request` has added it");
         let began = Instant::now();
         let response = link.http.request(request).await;
-        self.servers.note_role(server_index, response.as_ref().ok().and_then(Role::of));
+        self.servers
+            .record_role(server_index, response.as_ref().ok().and_then(Role::from_response));
         response.map_err(|error| {
             let problem = tls_error(&error, self.trust.pinned(link.pin()), began.elapsed())
                 .filter(|_| error.is_connect());
@@ -756,14 +757,14 @@ impl Transport {
             Err(attempt) => (attempt, false),
         };
         if matches!(attempt, AttemptOutcome::Answered(_)) {
-            self.servers.note_healthy(server_index);
+            self.servers.record_healthy(server_index);
         }
         match &attempt {
             AttemptOutcome::NotSent(_) | AttemptOutcome::Lost(_) | AttemptOutcome::Malformed(_) => {
-                self.servers.note_failure(server_index);
+                self.servers.record_failure(server_index);
             }
-            _ if is_leaving => self.servers.note_failure(server_index),
-            _ => self.servers.note_response(server_index),
+            _ if is_leaving => self.servers.record_failure(server_index),
+            _ => self.servers.record_response(server_index),
         }
         attempt
     }
@@ -808,8 +809,8 @@ impl DownloadSource {
     }
 
     /// Notes that more of the response has arrived.
-    pub(super) fn note_sign_of_life(&self) {
-        self.transport.servers.note_sign_of_life(self.server_index);
+    pub(super) fn record_sign_of_life(&self) {
+        self.transport.servers.record_sign_of_life(self.server_index);
     }
 
     /// Waits until the server hangs: it has sent nothing since `since`, and doesn't respond to a probe either.
@@ -893,9 +894,9 @@ async fn read(address: &Uri, response: Response<Incoming>) -> AttemptOutcome {
 
 /// Whether proxies use this status when a server behind them fails.
 fn is_of_proxy(status: StatusCode) -> bool {
-    let said =
+    let status_codes =
         [StatusCode::BAD_GATEWAY, StatusCode::SERVICE_UNAVAILABLE, StatusCode::GATEWAY_TIMEOUT];
-    said.contains(&status)
+    status_codes.contains(&status)
 }
 
 /// Whether a server refuses the client itself, and not this call.
@@ -949,8 +950,9 @@ fn describe(status: StatusCode, body: &[u8]) -> String {
     let text = String::from_utf8_lossy(&body[..body.len().min(1000)]).into_owned();
     let texts = text.split('<').filter_map(|part| part.rsplit('>').next());
     let words: Vec<&str> = texts.flat_map(str::split_whitespace).take(20).collect();
-    let said = if words.is_empty() { String::new() } else { format!(" (`{}`)", words.join(" ")) };
-    format!("HTTP status {status} without an error in JSON{said}")
+    let message =
+        if words.is_empty() { String::new() } else { format!(" (`{}`)", words.join(" ")) };
+    format!("HTTP status {status} without an error in JSON{message}")
 }
 
 /// Whether the response isn't HTTP at all.

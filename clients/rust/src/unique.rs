@@ -62,11 +62,11 @@ mod tests {
         shared.complete_and_claim(done, claim()).await.unwrap_err();
         client.set_schedule(&name, hourly).await.unwrap_err();
         let (then, batched) = ("/then/0", "/items/0/then/0");
-        let places = ["", "/items/0", "/items/0", then, then, batched, batched, "/job"];
+        let locations = ["", "/items/0", "/items/0", then, then, batched, batched, "/job"];
         let calls = server.calls();
-        assert_eq!(calls.len(), places.len());
-        for ((path, body), place) in calls.iter().zip(places) {
-            let job = body.pointer(place).unwrap();
+        assert_eq!(calls.len(), locations.len());
+        for ((path, body), location) in calls.iter().zip(locations) {
+            let job = body.pointer(location).unwrap();
             assert_eq!((&job["unique"], &job["payload"]), (&json!("k"), &json!({})), "{path}");
         }
     }

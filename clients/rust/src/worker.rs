@@ -173,13 +173,15 @@ impl Worker {
 
     fn next_claim(&self) -> ClaimRequest {
         let mut claim = self.claim.clone();
-        claim.queues.rotate_left(self.rotation.as_ref().map_or(0, |it| it.load(Ordering::Relaxed)));
+        claim.queues.rotate_left(
+            self.rotation.as_ref().map_or(0, |rotation| rotation.load(Ordering::Relaxed)),
+        );
         claim
     }
 
     /// Puts a queue that was just served last, because the servers look at a queue only when those before it are empty.
     fn rotate_past(&self, served: &QueueName) {
-        let at = self.claim.queues.iter().position(|it| it == served);
+        let at = self.claim.queues.iter().position(|queue| queue == served);
         if let Some((first, at)) = self.rotation.as_ref().zip(at) {
             first.store(at + 1, Ordering::Relaxed);
         }
@@ -223,7 +225,7 @@ enum JobOutcome {
 }
 
 fn completed(result: impl Serialize) -> JobOutcome {
-    JobOutcome::Completed(match JobResult::of(&result) {
+    JobOutcome::Completed(match JobResult::from_value(&result) {
         JobResult::Value(json) if json.get() == "null" => JobResult::None,
         result => result,
     })
@@ -356,7 +358,7 @@ impl Claimed {
         let why = self.claimed.lease.lost().await;
         // A heartbeat can overtake the response to a completion.
         let is_completed = timeout(COMPLETION_TIMEOUT, self.claimed.is_completed.lock());
-        if why == Lost::Taken && is_completed.await.is_ok_and(|it| *it) {
+        if why == Lost::Taken && is_completed.await.is_ok_and(|flag| *flag) {
             pending::<()>().await;
         }
         why
@@ -372,7 +374,7 @@ impl Claimed {
         result: &(impl Serialize + Sync),
         then: Vec<AddRequest>,
     ) -> Result<(), Failure> {
-        let request = CompleteRequest { then, ..self.completion(JobResult::of(result)) };
+        let request = CompleteRequest { then, ..self.completion(JobResult::from_value(result)) };
         if self.may_be_workflow() {
             self.proceed_to_end().await?;
         }
@@ -388,7 +390,7 @@ impl Claimed {
     fn masked(&self, text: &str) -> String {
         let token = self.claimed.client.client().access_token();
         // The token of an access file may be an ordinary word.
-        let secret = token.as_ref().map(AccessToken::secret).filter(|it| it.len() >= 8);
+        let secret = token.as_ref().map(AccessToken::secret).filter(|text| text.len() >= 8);
         secret.map_or_else(|| text.to_owned(), |secret| text.replace(secret, "***"))
     }
 
@@ -498,7 +500,7 @@ impl Claimed {
     ) {
         loop {
             tracing::warn!(job = %self.work_id, %error, "can't report the job's outcome");
-            if error.may_be_answered_yet() || is_of_proxy(&error) {
+            if error.may_still_get_response() || is_of_proxy(&error) {
                 tokio::select! {
                     why = self.lost() => {
                         if why == Lost::Cancelled {

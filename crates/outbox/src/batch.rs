@@ -43,7 +43,7 @@ pub(crate) async fn send(
         }
     }
     let queues: BTreeSet<&str> =
-        jobs.iter().map(Job::queue).filter(|it| *it != waits_for).collect();
+        jobs.iter().map(Job::queue).filter(|text| *text != waits_for).collect();
     for queue in table.held_among(&Vec::from_iter(queues)).await? {
         hold(table, &mut jobs, &queue).await?;
     }
@@ -103,7 +103,8 @@ impl Job {
         }
         let mut request = AddRequest::parse(text).map_err(|error| describe(&error))?;
         if request.work_id.is_none() {
-            let id = JobId::parse(&row.id).map_err(|it| describe(&ApiError::invalid("id", it)))?;
+            let id = JobId::parse(&row.id)
+                .map_err(|invalid_name| describe(&ApiError::invalid("id", invalid_name)))?;
             request.work_id = Some(id);
         }
         if let Some(hint) = &request.hint {
@@ -179,7 +180,7 @@ fn action_for(error: &ClientError) -> Option<(Action, String)> {
         }
         _ => return None,
     };
-    let action = match (error.code, error.details.get("field").and_then(|it| it.as_str())) {
+    let action = match (error.code, error.details.get("field").and_then(|detail| detail.as_str())) {
         (Code::QueueFull | Code::WrongState, _) | (Code::Forbidden, Some("queue")) => Action::Hold,
         _ if error.retryable => return None,
         (Code::InvalidArgument, Some("depends_on")) => {

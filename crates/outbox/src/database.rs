@@ -109,7 +109,7 @@ impl Database {
         let mut connected = config.connect(tls.clone()).await;
         // pg_hba.conf may allow only plaintext.
         if config.get_ssl_mode() == SslMode::Prefer
-            && matches!(&connected, Err(it) if it.code() == Some(&SqlState::INVALID_AUTHORIZATION_SPECIFICATION))
+            && matches!(&connected, Err(error) if error.code() == Some(&SqlState::INVALID_AUTHORIZATION_SPECIFICATION))
         {
             connected = config.ssl_mode(SslMode::Disable).connect(tls).await.or(connected);
         }

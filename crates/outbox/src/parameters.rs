@@ -97,9 +97,10 @@ pub(crate) fn parse(
             // As in libpq, `sslmode` overrides it.
             ("requiressl", _) if all.contains_key("sslmode") => {}
             _ if may_be_essential(&key.to_lowercase()) => {
-                let variable =
-                    VARIABLES.iter().find(|it| it.0 == key && variables.contains_key(it.1));
-                let name = variable.map_or(key, |it| it.1);
+                let variable = VARIABLES
+                    .iter()
+                    .find(|entry| entry.0 == key && variables.contains_key(entry.1));
+                let name = variable.map_or(key, |entry| entry.1);
                 return Err(format!(
                     "`{name}` isn't supported, and ignoring it may be unsafe; correct or remove it"
                 ));
@@ -114,7 +115,8 @@ pub(crate) fn parse(
 fn parse_url(text: &str) -> Option<Vec<(String, String)>> {
     let at = text.split('/').next()?.rfind('@');
     // In `HOST?password=a@b`, the `@` ends no login.
-    let is_login = |at: &usize| text[..*at].split_once('?').is_none_or(|it| !it.1.contains('='));
+    let is_login =
+        |at: &usize| text[..*at].split_once('?').is_none_or(|entry| !entry.1.contains('='));
     let (login, text) = match at.filter(is_login) {
         Some(at) => (&text[..at], &text[at + 1..]),
         None => ("", text),
@@ -123,16 +125,18 @@ fn parse_url(text: &str) -> Option<Vec<(String, String)>> {
     let (text, query) = text.split_once('?').unwrap_or((text, ""));
     let (servers, name) = text.split_once('/').unwrap_or((text, ""));
     let mut query: Vec<_> =
-        query.split('&').filter(|it| !it.is_empty()).map(|it| it.split_once('=')).collect();
+        query.split('&').filter(|part| !part.is_empty()).map(|part| part.split_once('=')).collect();
     // SQLAlchemy repeats `host=HOST:PORT`. A single one may also be a folder or an IPv6 address.
     let repeated: Vec<&str> =
-        query.iter().flatten().filter(|it| it.0 == "host").map(|it| it.1).collect();
+        query.iter().flatten().filter(|entry| entry.0 == "host").map(|entry| entry.1).collect();
     let listed = repeated.join(",").replace("%3A", ":");
     let is_list =
         repeated.len() > 1 || listed.matches(':').count() == 1 && !listed.starts_with(['/', '%']);
-    query.retain(|pair| !is_list || pair.is_none_or(|it| it.0 != "host"));
-    let usual_port =
-        servers.rsplit_once(':').map(|it| it.1).filter(|it| is_list && !it.ends_with(']'));
+    query.retain(|pair| !is_list || pair.is_none_or(|entry| entry.0 != "host"));
+    let usual_port = servers
+        .rsplit_once(':')
+        .map(|entry| entry.1)
+        .filter(|text| is_list && !text.ends_with(']'));
     let servers = if is_list { &listed } else { servers }.split(',').map(|server| {
         match server.rsplit_once(':') {
             Some((host, port)) if !server.ends_with(']') => (host.trim_matches(['[', ']']), port),

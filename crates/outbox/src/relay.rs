@@ -252,7 +252,8 @@ impl HeldQueues {
             }
         }
         let table = Transaction::begin(connection).await?;
-        let next = table.held_after(self.current.as_ref().map_or("", |it| &it.0.waits_for)).await?;
+        let next =
+            table.held_after(self.current.as_ref().map_or("", |entry| &entry.0.waits_for)).await?;
         table.commit().await?;
         let now = Instant::now();
         self.current = next.map(|name| (Backlog::new(name, 1), now));

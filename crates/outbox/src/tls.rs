@@ -42,7 +42,8 @@ impl TlsSettings {
         };
         let mut roots = file("sslrootcert", "root.crt");
         let key = file("sslkey", "postgresql.key");
-        let identity = file("sslcert", "postgresql.crt").map(|it| (it.clone(), key.unwrap_or(it)));
+        let identity =
+            file("sslcert", "postgresql.crt").map(|file| (file.clone(), key.unwrap_or(file)));
         let revoked = file("sslcrl", "root.crl").filter(|_| roots.is_some());
         let sends_identity = parameters.remove("sslcertmode").is_none();
         let (identity, mode) = (identity.filter(|_| sends_identity), parameters.remove("sslmode"));

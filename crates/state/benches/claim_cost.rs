@@ -56,13 +56,13 @@ const COUNTED: &str = "--counted";
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let jobs = arguments.iter().find_map(|text| text.parse().ok());
-    if let Some(place) = arguments.iter().position(|text| text == COUNTED) {
-        let obstacle = arguments.get(place + 1).map(String::as_str).and_then(Obstacle::named);
+    if let Some(position) = arguments.iter().position(|text| text == COUNTED) {
+        let obstacle = arguments.get(position + 1).map(String::as_str).and_then(Obstacle::named);
         counted(obstacle.expect("one of the obstacles"), jobs.expect("how many jobs"));
         return ExitCode::SUCCESS;
     }
     let only = arguments.iter().position(|text| text == "--only");
-    let only = only.and_then(|place| arguments.get(place + 1)).map(String::as_str);
+    let only = only.and_then(|position| arguments.get(position + 1)).map(String::as_str);
     if only.is_none() {
         time_large_claims();
     }
@@ -226,9 +226,9 @@ fn time_large_claims() {
     });
 }
 
-fn time_beside(what: &str, sizes: [u64; 2], place: fn(&str, NewJob) -> NewJob) {
+fn time_beside(what: &str, sizes: [u64; 2], position_of: fn(&str, NewJob) -> NewJob) {
     let medians = sizes.map(|size| {
-        let mut times: Vec<_> = (0..ROUNDS).map(|_| time_large_claim(size, place)).collect();
+        let mut times: Vec<_> = (0..ROUNDS).map(|_| time_large_claim(size, position_of)).collect();
         times.sort_unstable();
         times[times.len() / 2]
     });
@@ -242,13 +242,13 @@ fn time_beside(what: &str, sizes: [u64; 2], place: fn(&str, NewJob) -> NewJob) {
 
 /// Each type or queue has so many jobs that the claim empties none.
 #[expect(clippy::disallowed_methods, reason = "a benchmark reads the clock")]
-fn time_large_claim(size: u64, place: fn(&str, NewJob) -> NewJob) -> Duration {
+fn time_large_claim(size: u64, position_of: fn(&str, NewJob) -> NewJob) -> Duration {
     let (mut state, mut load) = (State::default(), Load::default());
-    state.apply(load.entry(vec![Command::Switch(Version(VERSION))]));
+    state.apply(load.entry(vec![Command::SwitchVersion(Version(VERSION))]));
     add_with(&mut state, &mut load, size + u64::from(CLAIM_MAX), |number, job| {
         let job = NewJob { queue: queue("work"), work_type: kind("target"), priority: 50, ..job };
         (
-            place(&format!("n{}", number % size), job),
+            position_of(&format!("n{}", number % size), job),
             Some(Conditions { share: Some(share(0)), ..Conditions::default() }),
         )
     });
@@ -258,7 +258,7 @@ fn time_large_claim(size: u64, place: fn(&str, NewJob) -> NewJob) -> Duration {
     let applied = state.apply(entry);
     let time = start.elapsed();
     assert_eq!(
-        applied.outcomes[0].result.as_ref().map(|it| granted(it).len()),
+        applied.outcomes[0].result.as_ref().map(|command_reply| granted(command_reply).len()),
         Ok(CLAIM_MAX as usize)
     );
     time
@@ -302,15 +302,15 @@ fn claim_then_complete(
     let entry = load.entry(vec![Command::Claim(claim)]);
     let applied = apply(state, entry);
     let granted = applied.outcomes[0].result.as_ref().map(granted);
-    let holding = granted.expect("a claim").remove(0);
-    let complete = Complete { holding, result: None, then: Vec::new() };
+    let lease = granted.expect("a claim").remove(0);
+    let complete = Complete { lease, result: None, follow_ups: Vec::new() };
     state.apply(load.entry(vec![Command::Complete(complete)]));
     add_targets(state, load, obstacle, 1);
 }
 
 fn put_in_the_way(state: &mut State, load: &mut Load, obstacle: Obstacle, jobs: u64) {
     if obstacle.is_among_shares() {
-        state.apply(load.entry(vec![Command::Switch(Version(VERSION))]));
+        state.apply(load.entry(vec![Command::SwitchVersion(Version(VERSION))]));
     }
     add(state, load, 1, |_, job| NewJob { id: dependency(), delay: Delay::For(3_600_000), ..job });
     if obstacle == Obstacle::Nothing {
@@ -368,7 +368,11 @@ fn add_with(
         let add = if conditions.is_empty() {
             Command::Add(Add { jobs })
         } else {
-            Command::AddWith(AddWithConditions { jobs, conditions, private: BTreeSet::new() })
+            Command::AddWithConditions(AddWithConditions {
+                jobs,
+                conditions,
+                private_queues: BTreeSet::new(),
+            })
         };
         let applied = state.apply(load.entry(vec![add]));
         assert!(applied.outcomes[0].result.is_ok(), "{:?}", applied.outcomes);

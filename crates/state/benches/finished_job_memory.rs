@@ -41,7 +41,7 @@ fn main() -> ExitCode {
     let rate = given.next().unwrap_or(JOBS_A_SECOND);
     let bytes_max = given.next().unwrap_or(MEGABYTES) << 20;
     let (mut load, mut state) = (Load::default(), State::default());
-    state.apply(load.entry(vec![Command::Switch(Version(state::VERSION))]));
+    state.apply(load.entry(vec![Command::SwitchVersion(Version(state::VERSION))]));
     let (before, started) = (resident_bytes(), Instant::now());
     println!(
         "{:>5} {:>10} {:>12} {:>9} {:>13}",
@@ -86,7 +86,10 @@ fn serve(state: &mut State, load: &mut Load, jobs: u64, bytes_max: u64) -> bool 
     claim.max = u32::try_from(jobs).expect("a moderate rate");
     let mut commands = vec![Command::Add(Add { jobs: new }), Command::Claim(claim)];
     if state.weight() > bytes_max {
-        commands.push(Command::MakeRoom(EvictFinishedJobs { most: 600, with_results: true }));
+        commands.push(Command::EvictFinishedJobs(EvictFinishedJobs {
+            max_jobs: 600,
+            with_results: true,
+        }));
     }
     let applied = state.apply(load.entry(commands));
     let Ok(response) = &applied.outcomes[1].result else { return false };
@@ -94,7 +97,7 @@ fn serve(state: &mut State, load: &mut Load, jobs: u64, bytes_max: u64) -> bool 
     let is_served = applied.outcomes[0].result.is_ok() && held.len() as u64 == jobs;
     load.clock += ENTRY_MS / 2 - 1;
     let complete =
-        |holding| Command::Complete(Complete { holding, result: None, then: Vec::new() });
+        |lease| Command::Complete(Complete { lease, result: None, follow_ups: Vec::new() });
     state.apply(load.entry(held.into_iter().map(complete).collect()));
     is_served
 }
@@ -110,7 +113,7 @@ fn is_known(state: &mut State, load: &mut Load, rate: u64) -> bool {
     let applied = state.apply(load.entry(vec![again]));
     load.clock -= 1;
     match &applied.outcomes[0].result {
-        Ok(CommandReply::Added(added)) => added[0].once == CallEffect::Duplicate,
+        Ok(CommandReply::Added(added)) => added[0].effect == CallEffect::Duplicate,
         _ => false,
     }
 }

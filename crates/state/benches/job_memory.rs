@@ -40,7 +40,7 @@ const BATCH: u32 = 100;
 const QUEUE: &str = "bench-01JFZ0000000000000000000AB";
 
 fn main() {
-    let arguments: Vec<String> = env::args().skip(1).filter(|it| it != "--bench").collect();
+    let arguments: Vec<String> = env::args().skip(1).filter(|args| args != "--bench").collect();
     let jobs = || arguments[1].parse().expect("a number of jobs");
     match arguments.first().map(String::as_str) {
         Some("life") => _ = life(jobs()),
@@ -66,7 +66,7 @@ struct Fed {
 impl Fed {
     fn new() -> Self {
         let mut fed = Self { state: State::default(), load: Load::default() };
-        fed.apply(vec![Command::Switch(Version(state::VERSION))]);
+        fed.apply(vec![Command::SwitchVersion(Version(state::VERSION))]);
         fed
     }
 
@@ -94,7 +94,7 @@ impl Fed {
             ..self.load.claim()
         };
         let complete =
-            |holding| Command::Complete(Complete { holding, result: None, then: vec![] });
+            |lease| Command::Complete(Complete { lease, result: None, follow_ups: vec![] });
         let held = self.apply(vec![Command::Claim(claim)]);
         self.apply(held.into_iter().map(complete).collect());
     }
@@ -109,10 +109,10 @@ fn counted_apply(state: &mut State, bytes: &[u8]) -> Vec<LeaseRef> {
 
 /// Like a ULID: 26 characters, of which the first ten tell the millisecond. That has 30 jobs.
 fn id(number: u64) -> String {
-    let digit = |place: u64| {
-        b"0123456789ABCDEFGHJKMNPQRSTVWXYZ"[((number / 30) >> (5 * place) & 31) as usize]
+    let digit = |position: u64| {
+        b"0123456789ABCDEFGHJKMNPQRSTVWXYZ"[((number / 30) >> (5 * position) & 31) as usize]
     };
-    let time: String = (0..10).rev().map(|place| char::from(digit(place))).collect();
+    let time: String = (0..10).rev().map(|position| char::from(digit(position))).collect();
     format!("{time}{:016X}", xxh3_64(&number.to_le_bytes()))
 }
 
@@ -137,7 +137,7 @@ fn add_of(shape: &str, number: u64) -> Command {
             let add = AddWithConditions {
                 jobs: vec![job],
                 conditions: Vec::new(),
-                private: BTreeSet::new(),
+                private_queues: BTreeSet::new(),
             };
             let modes = vec![Some(OnDuplicate::Skip)];
             return Command::AddUnique(Box::new(AddUnique { add, modes }));
@@ -146,10 +146,10 @@ fn add_of(shape: &str, number: u64) -> Command {
         "dependency" if number > 1 => job.depends_on = vec![id_of(number - 1)],
         "share" => {
             let conditions = vec![Conditions { share: own.parse().ok(), ..Conditions::default() }];
-            return Command::AddWith(AddWithConditions {
+            return Command::AddWithConditions(AddWithConditions {
                 jobs: vec![job],
                 conditions,
-                private: BTreeSet::new(),
+                private_queues: BTreeSet::new(),
             });
         }
         _ => {}
@@ -172,7 +172,7 @@ fn children(are_removed: bool) -> State {
     let mut fed = Fed::new();
     for round in 0..JOBS / u64::from(BATCH) {
         let offset = u32::try_from(fed.load.jobs).expect("an index");
-        let jobs = (1..=BATCH).map(|it| job_of((offset + it).into())).collect();
+        let jobs = (1..=BATCH).map(|number| job_of((offset + number).into())).collect();
         fed.load.jobs += u64::from(BATCH);
         fed.apply(vec![Command::AddChildren(Box::new(AddChildren {
             parent: id_of(0),
@@ -181,7 +181,11 @@ fn children(are_removed: bool) -> State {
             total: state::CHILDREN_MAX,
             digest: None,
             offset,
-            add: AddWithConditions { jobs, conditions: Vec::new(), private: BTreeSet::new() },
+            add: AddWithConditions {
+                jobs,
+                conditions: Vec::new(),
+                private_queues: BTreeSet::new(),
+            },
         }))]);
         if are_removed {
             fed.work(round);

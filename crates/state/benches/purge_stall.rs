@@ -87,16 +87,16 @@ fn purge(jobs: u64, sharing: Sharing) -> bool {
 /// A purge of jobs of which each has its own share.
 fn purge_of_shares(jobs: u64, sharing: Sharing) -> bool {
     let mut bench = Bench::new();
-    bench.apply(vec![Command::Switch(Version(state::VERSION))]);
+    bench.apply(vec![Command::SwitchVersion(Version(state::VERSION))]);
     for number in 0..jobs {
         let share = format!("user-{number}").parse().ok();
         let conditions = vec![Conditions { share, ..Conditions::default() }];
         let add = AddWithConditions {
             jobs: vec![bench.load.job()],
             conditions,
-            private: BTreeSet::new(),
+            private_queues: BTreeSet::new(),
         };
-        bench.apply(vec![Command::AddWith(add)]);
+        bench.apply(vec![Command::AddWithConditions(add)]);
     }
     let purge = bench.operation(Action::PurgeQueue(queue("default")));
     let applies = bench.work_off(purge, sharing, |totals, _| {
@@ -142,11 +142,11 @@ fn burial(jobs: u64, sharing: Sharing) -> bool {
 fn failed_dependency(jobs: u64, sharing: Sharing) -> bool {
     let mut bench = Bench::new();
     bench.add_all(1, |_, job| job);
-    let holding = bench.lease(1, 3_600_000).remove(0);
-    let dependency = holding.job.clone();
+    let lease = bench.lease(1, 3_600_000).remove(0);
+    let dependency = lease.job.clone();
     bench.add_all(jobs, |_, job| NewJob { depends_on: vec![dependency.clone()], ..job });
     assert_eq!(count(&bench.state.totals(), JobState::Blocked), jobs);
-    let fail = Command::Fail(Fail { holding, error: None, retry: Retry::Never });
+    let fail = Command::Fail(Fail { lease, error: None, retry: Retry::Never });
     let applies = bench.work_off(fail, sharing, |totals, entries| {
         let failed = (entries * steps_max()).min(jobs);
         assert_eq!(count(totals, JobState::Failed), failed + 1);
@@ -218,9 +218,9 @@ fn batch(jobs: u64, sharing: Sharing) -> bool {
 fn dropped_set(jobs: u64, sharing: Sharing) -> bool {
     let mut bench = Bench::new();
     bench.add_all(1, |_, job| job);
-    let holding = bench.lease(1, 3_600_000).remove(0);
-    bench.add_children(&holding.job, &SetOwner::Lease(holding.token), jobs);
-    let complete = Command::Complete(Complete { holding, result: None, then: Vec::new() });
+    let lease = bench.lease(1, 3_600_000).remove(0);
+    bench.add_children(&lease.job, &SetOwner::Lease(lease.token), jobs);
+    let complete = Command::Complete(Complete { lease, result: None, follow_ups: Vec::new() });
     tidy_up();
     let applies = bench.work_off_all(vec![complete], sharing, |_, _| {});
     assert_eq!(count(&bench.state.totals(), JobState::Cancelled), jobs);
@@ -252,7 +252,7 @@ impl Bench {
     }
 
     fn add_children(&mut self, parent: &JobId, owner: &SetOwner, jobs: u64) {
-        self.apply(vec![Command::Switch(Version(state::VERSION))]);
+        self.apply(vec![Command::SwitchVersion(Version(state::VERSION))]);
         let total = u32::try_from(jobs).expect("a set's size");
         for offset in (0..total).step_by(1000) {
             let jobs = (offset..total.min(offset + 1000)).map(|_| self.load.job()).collect();
@@ -263,7 +263,11 @@ impl Bench {
                 total,
                 digest: None,
                 offset,
-                add: AddWithConditions { jobs, conditions: Vec::new(), private: BTreeSet::new() },
+                add: AddWithConditions {
+                    jobs,
+                    conditions: Vec::new(),
+                    private_queues: BTreeSet::new(),
+                },
             }))]);
         }
     }
@@ -312,14 +316,14 @@ impl Bench {
             let (jobs, next) = self.state.numbers(&Filter::default(), after, JOBS_AT_ONCE as usize);
             after = next;
             let on = BulkCommand {
-                asked: "a benchmark".into(),
+                filter_text: "a benchmark".into(),
                 jobs,
                 states: Vec::new(),
                 action: action.clone(),
                 by: Some("somebody".into()),
                 next,
             };
-            let command = self.operation(Action::OnJobs(Box::new(on)));
+            let command = self.operation(Action::Bulk(Box::new(on)));
             let entry = self.load.entry(vec![command]);
             let (applied, took) = timed(|| self.state.apply(entry));
             assert!(applied.outcomes[0].result.is_ok());

@@ -119,8 +119,8 @@ fn applies_while(state: &mut State, load: &mut Load, goes_on: impl Fn(u64) -> bo
         let commands = vec![add(load), Command::Claim(load.claim())];
         let applied = apply(load.entry(commands));
         let granted = applied.outcomes[1].result.as_ref().map(granted);
-        let holding = granted.expect("a claim").remove(0);
-        let complete = Complete { holding, result: None, then: Vec::new() };
+        let lease = granted.expect("a claim").remove(0);
+        let complete = Complete { lease, result: None, follow_ups: Vec::new() };
         apply(load.entry(vec![Command::Complete(complete)]));
     }
     took

@@ -23,10 +23,10 @@ use crate::{
 
 /// A guarantee that a state violates.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{promise}: {detail}")]
+#[error("{guarantee}: {detail}")]
 pub struct Violation {
     /// The id of the guarantee.
-    pub promise: &'static str,
+    pub guarantee: &'static str,
     /// The violation, as text for people.
     pub detail: String,
 }
@@ -38,7 +38,7 @@ const FULL_CHECK_MAX: usize = 64;
 /// Checks everything. O(n log n).
 pub fn check(state: &State) -> Result<(), Violation> {
     check_parts(state)?;
-    let derived = Indexes::of(state);
+    let derived = Indexes::from_state(state);
     require("S14", derived == *state.indexes, || {
         format!("the indexes are {:?} and should be {derived:?}", state.indexes)
     })?;
@@ -71,8 +71,8 @@ pub(crate) fn check_parts(state: &State) -> Result<(), Violation> {
     check_memory(state)?;
     check_workers(state)?;
     check_access(state)?;
-    require("S26", state.reach.is_none(), || "a command's limit outlasts it".to_owned())?;
-    require("S24", state.audit.is_sound(), || "the audit is beyond its limits".to_owned())?;
+    require("S26", state.restriction.is_none(), || "a command's limit outlasts it".to_owned())?;
+    require("S24", state.audit.is_valid(), || "the audit is beyond its limits".to_owned())?;
     check_reservations(state)?;
     state.queues.values().try_for_each(check_retry_policy)?;
     check_totals(state)
@@ -94,7 +94,7 @@ fn check_reservations(state: &State) -> Result<(), Violation> {
     let ready = &state.indexes.ready;
     for (queue, job, has_worker) in ready.reservations.waiting() {
         let is_ready = state.jobs.get(job).is_some_and(|job| state.indexes.is_ready(&job));
-        let is_wanted = state.indexes.bounds.reserving.contains(queue);
+        let is_wanted = state.indexes.limited_queues.reserving.contains(queue);
         let is_open = state.jobs.get(job).is_some_and(|job| ready.has_open_share(&job));
         require("S28", is_open || !has_worker, || {
             format!("a worker is reserved for job {job:?} of queue {queue}, whose share is closed")
@@ -108,12 +108,14 @@ fn check_reservations(state: &State) -> Result<(), Violation> {
 
 /// No two jobs have the same id (S3). Checks only ids with equal keys, because no others can be the same.
 fn check_ids(state: &State) -> Result<(), Violation> {
-    for place in state.indexes.places.with_shared_keys() {
-        let id = match place {
+    for location in state.indexes.ids.with_shared_keys() {
+        let id = match location {
             JobOrTombstoneNumber::Job(number) => state.jobs.get(number).map(|job| job.id.clone()),
-            JobOrTombstoneNumber::Tombstone(number) => state.tombstones.get(number).map(|it| it.id),
+            JobOrTombstoneNumber::Tombstone(number) => {
+                state.tombstones.get(number).map(|tombstone| tombstone.id)
+            }
         };
-        let leads_there = id.as_ref().is_none_or(|id| is_only_place_of(state, id, place));
+        let leads_there = id.as_ref().is_none_or(|id| is_only_location_of(state, id, location));
         require("S3", leads_there, || format!("two jobs have the id {id:?}"))?;
     }
     Ok(())
@@ -121,12 +123,13 @@ fn check_ids(state: &State) -> Result<(), Violation> {
 
 /// The remembered operations stay within their limit. Each has its own id and isn't kept too long.
 fn check_memory(state: &State) -> Result<(), Violation> {
-    let (weight, weight_max) = (state.indexes.memories.weight(), state.limits.memory_max);
+    let (weight, weight_max) =
+        (state.indexes.operation_expiries.weight(), state.limits.operations_max);
     require("rule 9", weight <= weight_max, || {
         format!("remembered operations have weight {weight}, above the limit of {weight_max}")
     })?;
-    let until_max = state.clock.after(state.limits.memory_ms);
-    for (request_id, remembered) in &state.memory {
+    let until_max = state.clock.after(state.limits.operation_retention_ms);
+    for (request_id, remembered) in &state.recent_operations {
         require("S16", *request_id == remembered.request_id, || {
             format!("operation {} is stored under another id", remembered.request_id)
         })?;
@@ -134,10 +137,10 @@ fn check_memory(state: &State) -> Result<(), Violation> {
             format!("operation {request_id} is remembered too long")
         })?;
     }
-    for (id, merged) in &state.merged {
+    for (id, merged) in &state.merged_adds {
         require(
             "S27",
-            merged.until <= until_max && merged.answer.once == CallEffect::Duplicate,
+            merged.until <= until_max && merged.reply.effect == CallEffect::Duplicate,
             || format!("the merged add {id:?} is remembered wrongly: {merged:?}"),
         )?;
     }
@@ -154,7 +157,7 @@ fn check_workers(state: &State) -> Result<(), Violation> {
         require("S16", *id == record.id, || {
             format!("worker {} is stored under another name", record.id)
         })?;
-        require("S16", record.seen <= state.clock, || {
+        require("S16", record.seen_clock <= state.clock, || {
             format!("worker {id} was seen in the future")
         })?;
     }
@@ -168,7 +171,7 @@ fn check_access(state: &State) -> Result<(), Violation> {
         format!("there are {} access tokens, above the limit of {ACCESS_TOKENS_MAX}", tokens.len())
     })?;
     let keys = state.access.gossip_keys;
-    require("S23", keys.is_sound(), || format!("an old key of the gossip stays in use: {keys:?}"))?;
+    require("S23", keys.is_valid(), || format!("an old key of the gossip stays in use: {keys:?}"))?;
     let mut secrets = BTreeSet::new();
     for (name, token) in tokens {
         require("S16", *name == token.name, || {
@@ -200,7 +203,7 @@ pub(crate) fn assert_after(state: &State, changes: &[Change]) {
 
 /// Between entries, every job that can be packed is packed. Otherwise the state would be larger than its weight.
 fn check_packed(state: &State) -> Result<(), Violation> {
-    let missed = state.jobs.whole_jobs().find(|job| PackableJob::of(job).is_some());
+    let missed = state.jobs.whole_jobs().find(|job| PackableJob::from_job(job).is_some());
     require("S14", missed.is_none(), || format!("{missed:?} isn't packed"))
 }
 
@@ -210,7 +213,7 @@ fn check_ended(state: &State, changes: &[Change]) -> Result<(), Violation> {
         if let Some(FoundJobOrTombstone::Job(job)) = state.find(id) {
             require(
                 "S3",
-                is_only_place_of(state, id, JobOrTombstoneNumber::Job(job.number)),
+                is_only_location_of(state, id, JobOrTombstoneNumber::Job(job.number)),
                 || format!("job {id} can't be found by its id"),
             )?;
             check_job(state, &job)?;
@@ -236,30 +239,37 @@ fn check_totals(state: &State) -> Result<(), Violation> {
     for (queue, counts) in counts.queues.iter() {
         check_queue(state, queue, counts)?;
     }
-    let purging = &state.indexes.bounds.purging;
+    let purging = &state.indexes.limited_queues.purging;
     let idle = purging.iter().find(|queue| !counts.queues.contains_key(*queue));
     require("S14", idle.is_none(), || format!("queue {idle:?} has purges but no jobs to clear"))?;
-    let held: u64 = state.indexes.holders.values().map(|held| held.len() as u64).sum();
+    let held: u64 = state.indexes.jobs_by_holder.values().map(|held| held.len() as u64).sum();
     let leased = counts.by_state.leased();
     // Purged jobs stay assigned to their workers until they are cleared.
-    let agrees =
-        if state.indexes.bounds.purging.is_empty() { held == leased } else { held >= leased };
+    let agrees = if state.indexes.limited_queues.purging.is_empty() {
+        held == leased
+    } else {
+        held >= leased
+    };
     require("S7", agrees, || format!("{leased} jobs are leased and {held} are held"))?;
     let of_sessions = state.indexes.sessions.held();
     require("S7", of_sessions <= held, || {
         format!("{held} jobs are held, and {of_sessions} of them by sessions")
     })?;
-    let (memories, last_seen) = (state.indexes.memories.len(), state.indexes.last_seen.len());
-    require("S14", (memories, last_seen) == (state.memory.len(), state.workers.len()), || {
-        format!("{memories} operations and {last_seen} workers have a time to be forgotten")
-    })?;
+    let (memories, last_seen) =
+        (state.indexes.operation_expiries.len(), state.indexes.last_seen.len());
+    require(
+        "S14",
+        (memories, last_seen) == (state.recent_operations.len(), state.workers.len()),
+        || format!("{memories} operations and {last_seen} workers have a time to be forgotten"),
+    )?;
     let (merged, ends) = (state.indexes.uniques.merged.len(), state.indexes.share_loads.ends.len());
-    require("S14", (merged, ends) == (state.merged.len(), state.share_times.len()), || {
+    require("S14", (merged, ends) == (state.merged_adds.len(), state.share_times.len()), || {
         format!("{merged} merged adds and {ends} times of shares have an end")
     })?;
-    let stray = state.remains.keys().find(|number| state.tombstones.get(**number).is_none());
+    let stray =
+        state.retained_results.keys().find(|number| state.tombstones.get(**number).is_none());
     require("S3", stray.is_none(), || format!("the result for {stray:?} has no tombstone"))?;
-    let ids = state.indexes.places.len();
+    let ids = state.indexes.ids.len();
     require("S3", ids == state.jobs.len() + state.tombstones.len(), || {
         format!("{ids} ids for {jobs} jobs and {} tombstones", state.tombstones.len())
     })
@@ -286,22 +296,22 @@ fn check_queue(state: &State, queue: &QueueName, counts: &QueueCounts) -> Result
 }
 
 /// Whether this location, and no other, belongs to the id.
-fn is_only_place_of(state: &State, id: &JobId, place: JobOrTombstoneNumber) -> bool {
-    let mut places = state.indexes.places.of(id);
-    let (first, second) = (places.next(), places.next());
+fn is_only_location_of(state: &State, id: &JobId, location: JobOrTombstoneNumber) -> bool {
+    let mut locations = state.indexes.ids.candidates(id);
+    let (first, second) = (locations.next(), locations.next());
     if second.is_none() {
-        return first == Some(place);
+        return first == Some(location);
     }
     // Several ids may have the same key.
-    let is_its = |place: &JobOrTombstoneNumber| match *place {
+    let is_its = |location: &JobOrTombstoneNumber| match *location {
         JobOrTombstoneNumber::Job(number) => {
             state.jobs.get(number).is_some_and(|job| job.id == *id)
         }
         JobOrTombstoneNumber::Tombstone(number) => {
-            state.tombstones.get(number).is_some_and(|it| it.id == *id)
+            state.tombstones.get(number).is_some_and(|tombstone| tombstone.id == *id)
         }
     };
-    state.indexes.places.of(id).filter(is_its).eq([place])
+    state.indexes.ids.candidates(id).filter(is_its).eq([location])
 }
 
 fn check_job(state: &State, job: &Job) -> Result<(), Violation> {
@@ -359,7 +369,7 @@ pub(crate) fn check_saved(saved: &crate::SavedState) -> Result<(), Violation> {
 fn check_completion(job: &Job) -> Result<(), Violation> {
     let id = &job.id;
     let has_completed = |attempt: &Attempt| {
-        attempt.ended.as_ref().is_some_and(|ended| ended.how == AttemptEnd::Completed)
+        attempt.ended.as_ref().is_some_and(|ended| ended.end == AttemptEnd::Completed)
     };
     let mut pairs = job.attempts.windows(2);
     require("S4", pairs.all(|pair| !has_completed(&pair[0]) || pair[1].number == 1), || {
@@ -433,11 +443,11 @@ fn check_groups(state: &State) -> Result<(), Violation> {
 }
 
 fn require(
-    promise: &'static str,
+    guarantee: &'static str,
     holds: bool,
     detail: impl FnOnce() -> String,
 ) -> Result<(), Violation> {
-    if holds { Ok(()) } else { Err(Violation { promise, detail: detail() }) }
+    if holds { Ok(()) } else { Err(Violation { guarantee, detail: detail() }) }
 }
 
 #[cfg(test)]

@@ -76,7 +76,7 @@ pub use model::{
 pub use queues::{
     notes::{NOTES_BYTES_MAX, NOTES_MAX, Notes, SetNotes},
     operation::OperationRecord,
-    placement::{Placement, SetPlacement, are_asked_for},
+    placement::{Placement, SetPlacement, claim_selects},
     precondition::{Precondition, RecordName, RecordVersion},
     queue::{QueueRecord, QueueSettings},
     rate::{

@@ -59,10 +59,10 @@ pub struct StateImage {
     queues: OrdMap<QueueName, QueueRecord>,
     jobs: JobMap,
     tombstones: Tombstones,
-    remains: OrdMap<TombstoneNumber, RetainedResult>,
+    retained_results: OrdMap<TombstoneNumber, RetainedResult>,
     workers: OrdMap<WorkerId, WorkerRecord>,
-    memory: OrdMap<RequestId, OperationRecord>,
-    merged: OrdMap<MergedId, MergedAdd>,
+    recent_operations: OrdMap<RequestId, OperationRecord>,
+    merged_adds: OrdMap<MergedId, MergedAdd>,
     share_times: OrdMap<Share, ShareTimes>,
     rate_changes: OrdMap<QueueName, Option<ShareName>>,
     limit_changes: OrdMap<QueueName, ShareLimitChange>,
@@ -73,7 +73,7 @@ pub struct StateImage {
     cancelled_runs: OrdMap<Token, CancelledRun>,
     cancelled_parents: OrdSet<CancelledParent>,
     erased: ErasedJobs,
-    is_short: bool,
+    has_shortage: bool,
     turns: ShareRoundRobin,
     reservations: OrdMap<QueueName, Reservation>,
     schedules: OrdMap<ScheduleName, Schedule>,
@@ -130,7 +130,7 @@ pub enum Record {
         /// The queue.
         queue: QueueName,
         /// How far the jobs' priority is below the highest priority.
-        patience: u8,
+        inverse_priority: u8,
         /// The share's name. `None` stands for the jobs without a share.
         share: Option<ShareName>,
         /// The share's turn. Lower turns come first.
@@ -145,7 +145,7 @@ pub enum Record {
         /// The job's other data.
         job: Arc<Job>,
         /// The job's conditions.
-        conditional: ConditionState,
+        conditions: ConditionState,
     },
     /// The last edits of a job. Follows the job's record.
     Edits {
@@ -161,7 +161,7 @@ pub enum Record {
         /// The number of the job's tombstone.
         tombstone: u64,
         /// The result.
-        remains: RetainedResult,
+        retained_result: RetainedResult,
     },
     /// The payload of the next job is stored outside the state.
     StoredPayload(StoredPayload),
@@ -178,7 +178,7 @@ pub enum Record {
     },
     /// The keys of the gossip have changed at least once.
     GossipKeys(GossipKeys),
-    /// Like [`Record::SharedAttributes`], for local jobs ([`crate::Command::Within`]).
+    /// Like [`Record::SharedAttributes`], for local jobs ([`crate::Command::Restricted`]).
     LocalAttributes(Arc<SharedAttributes>),
     /// A tombstone that knows its job's queue.
     TombstoneOf {
@@ -317,7 +317,7 @@ pub struct Header {
     /// The number of worker records.
     pub workers: u64,
     /// The number of operation records.
-    pub memory: u64,
+    pub recent_operations: u64,
 }
 
 /// The reason why records can't be restored to a state.
@@ -386,14 +386,13 @@ impl StateImage {
         let mut written = SnapshotAttributeIds::default();
         let jobs = self.jobs.values().flat_map(move |job| job_records(&job, &mut written));
         let tombstones = tombstone_records(&self.tombstones);
-        let remains = self.remains.iter().map(|(tombstone, remains)| Record::Remains {
-            tombstone: tombstone.0,
-            remains: remains.clone(),
+        let remains = self.retained_results.iter().map(|(tombstone, retained_result)| {
+            Record::Remains { tombstone: tombstone.0, retained_result: retained_result.clone() }
         });
         let workers = self.workers.values().map(worker_record);
-        let memory = self.memory.values().cloned().map(Record::Remembered);
+        let memory = self.recent_operations.values().cloned().map(Record::Remembered);
         let merged = self
-            .merged
+            .merged_adds
             .iter()
             .map(|(id, merged)| Record::Merged { id: id.clone(), merged: merged.clone() });
         let share_times = self.share_times.iter().map(|((queue, share), times)| {
@@ -421,13 +420,10 @@ impl StateImage {
             .chain(rate_changes)
             .chain(limit_changes)
             .chain(lost)
-            .chain(self.is_short.then_some(Record::Shortage));
+            .chain(self.has_shortage.then_some(Record::Shortage));
         let since = self.since.iter().cloned();
-        let turns = self.turns.iter().map(|((queue, patience, share), turn)| Record::Turn {
-            queue,
-            patience,
-            share,
-            turn,
+        let turns = self.turns.iter().map(|((queue, inverse_priority, share), turn)| {
+            Record::Turn { queue, inverse_priority, share, turn }
         });
         let next = self.turns.next;
         let next_turn = (next > 0).then_some(Record::NextTurn(next));
@@ -462,7 +458,9 @@ impl StateImage {
             .chain(queues)
             .chain(jobs)
             .chain(self.stops.iter().map(|(job, stop)| Record::Stop(*job, stop.clone())))
-            .chain(self.families.iter().map(|(job, it)| Record::Family(*job, Arc::clone(it))))
+            .chain(
+                self.families.iter().map(|(job, family)| Record::Family(*job, Arc::clone(family))),
+            )
             .chain(self.rows.iter().map(|(key, row)| Record::ChildRow(key.0, key.1, row.clone())))
             .chain(tombstones)
             .chain(remains)
@@ -506,14 +504,15 @@ fn queue_records(queue: &QueueRecord) -> impl Iterator<Item = Record> {
     let (name, placement) = (queue.name.clone(), queue.placement);
     let has_one = placement != Placement::default();
     let placement = has_one.then_some(Record::Placement { queue: name, placement });
-    let limits = Some(queue.share_limits).filter(|it| *it != ShareLimits::default());
+    let limits =
+        Some(queue.share_limits).filter(|share_limits| *share_limits != ShareLimits::default());
     let limits = limits.map(|limits| Record::ShareLimits { queue: queue.name.clone(), limits });
     let (policy, notes) = (queue.retry_policy.clone(), queue.notes.clone());
     let has_one = policy != RetryPolicy::default() || notes != Notes::default();
     let policy = has_one.then(|| Record::RetryPolicy { queue: queue.name.clone(), policy, notes });
-    let window = queue
-        .window
-        .and_then(|it| Some(Record::RateWindowStart(queue.name.clone(), it.first_token?)));
+    let window = queue.window.and_then(|rate_window| {
+        Some(Record::RateWindowStart(queue.name.clone(), rate_window.first_token?))
+    });
     let provisional = queue.is_provisional.then(|| Record::ProvisionalQueue(queue.name.clone()));
     let throttle = (queue.throttle != Throttle::default())
         .then(|| Record::Throttle(queue.name.clone(), queue.throttle.clone()));
@@ -542,9 +541,9 @@ fn job_records(
     });
     let holds = job.holds().map(|holds| Record::Holds(job.number, holds.clone()));
     let workflow =
-        job.saved().and_then(|it| Some(Record::Workflow(job.number, it.workflow.clone()?)));
-    let optional = job.saved().map(|it| it.optional).filter(|it| it.1 > 0);
-    let optional = optional.map(|places| Record::OptionalSaves(job.number, places));
+        job.saved().and_then(|saved| Some(Record::Workflow(job.number, saved.workflow.clone()?)));
+    let optional = job.saved().map(|saved| saved.optional).filter(|entry| entry.1 > 0);
+    let optional = optional.map(|sequences| Record::OptionalSaves(job.number, sequences));
     let holds = holds.into_iter().chain(workflow).chain(optional);
     let edits = (!job.edits().is_empty())
         .then(|| Record::Edits { job: job.number, edits: job.edits().to_vec() });
@@ -553,9 +552,9 @@ fn job_records(
     let times = delay.into_iter().chain(waiting);
     let stored = job.payload.stored().copied().map(Record::StoredPayload);
     let (attributes_number, job) = (number, Arc::clone(job));
-    let job = match job.conditional().cloned() {
+    let job = match job.conditions().cloned() {
         None => Record::Job { attributes: attributes_number, job },
-        Some(conditional) => Record::JobWith { attributes: attributes_number, job, conditional },
+        Some(conditions) => Record::JobWith { attributes: attributes_number, job, conditions },
     };
     attributes.into_iter().chain(stored).chain([job]).chain(edits).chain(holds).chain(times)
 }
@@ -568,7 +567,7 @@ impl State {
         let by_time = now.0.saturating_sub(REVS_SINCE.0).saturating_mul(REVS_PER_MS);
         self.rev.0 = (self.rev.0 + LOST_REVS_MAX).max(by_time);
         // The Raft attributes of the successor start again.
-        self.lost_time.term = 0;
+        self.leaderless_time.term = 0;
         (self.rev.0 < REVS_MAX - LOST_REVS_MAX).then_some(self)
     }
 
@@ -581,7 +580,7 @@ impl State {
             vec![
                 Record::Version(self.version),
                 Record::DeadLetters(self.dead_letters),
-                Record::LostTime(self.lost_time),
+                Record::LostTime(self.leaderless_time),
             ]
         };
         if self.retention != RetentionRecord::default() {
@@ -600,7 +599,7 @@ impl State {
             jobs: self.jobs.len() as u64,
             tombstones: self.tombstones.len() as u64,
             workers: self.workers.len() as u64,
-            memory: self.memory.len() as u64,
+            recent_operations: self.recent_operations.len() as u64,
         };
         StateImage {
             header,
@@ -608,10 +607,10 @@ impl State {
             queues: self.queues.clone(),
             jobs: self.jobs.clone(),
             tombstones: self.tombstones.clone(),
-            remains: self.remains.clone(),
+            retained_results: self.retained_results.clone(),
             workers: self.workers.clone(),
-            memory: self.memory.clone(),
-            merged: self.merged.clone(),
+            recent_operations: self.recent_operations.clone(),
+            merged_adds: self.merged_adds.clone(),
             share_times: self.share_times.clone(),
             rate_changes: self.rate_changes.clone(),
             limit_changes: self.limit_changes.clone(),
@@ -622,7 +621,7 @@ impl State {
             cancelled_runs: self.cancelled_runs.clone(),
             cancelled_parents: self.cancelled_parents.clone(),
             erased: self.erased.clone(),
-            is_short: self.is_short,
+            has_shortage: self.has_shortage,
             turns: self.indexes.ready.turns().clone(),
             reservations: self.indexes.ready.reservations.by_queue().clone(),
             schedules: self.schedules.clone(),
@@ -681,7 +680,7 @@ impl State {
         match record {
             Record::Header(_) => twice = Some("the header".to_owned()),
             Record::Queue(queue) => {
-                self.indexes.bounds.enter(&queue);
+                self.indexes.limited_queues.enter(&queue);
                 self.indexes.size += queue.weigh();
                 let name = queue.name.clone();
                 twice =
@@ -696,11 +695,11 @@ impl State {
             Record::Job { attributes, job } => {
                 twice = self.restore_job(job, None, read, attributes)?;
             }
-            Record::JobWith { attributes, job, conditional } => {
-                twice = self.restore_job(job, Some(conditional), read, attributes)?;
+            Record::JobWith { attributes, job, conditions } => {
+                twice = self.restore_job(job, Some(conditions), read, attributes)?;
             }
-            Record::Turn { queue, patience, share, turn } => {
-                self.indexes.ready.remember_turn((queue, patience, share), turn);
+            Record::Turn { queue, inverse_priority, share, turn } => {
+                self.indexes.ready.remember_turn((queue, inverse_priority, share), turn);
             }
             Record::NextTurn(next) => self.indexes.ready.set_next_turn(check_counter(next)?),
             Record::Placement { queue, placement } => {
@@ -710,7 +709,9 @@ impl State {
                 self.restore_setting(&queue, |record| record.share_limits = limits);
             }
             Record::RetryPolicy { queue, policy, notes } => {
-                self.restore_setting(&queue, |it| (it.retry_policy, it.notes) = (policy, notes));
+                self.restore_setting(&queue, |record| {
+                    (record.retry_policy, record.notes) = (policy, notes)
+                });
             }
             Record::ShareTimes { queue, share, times } => {
                 let share = (queue, share);
@@ -727,8 +728,8 @@ impl State {
             Record::TombstoneOf { queue, tombstone } => {
                 self.enter_tombstone(&Tombstone { queue: Some(queue), ..tombstone });
             }
-            Record::Remains { tombstone, remains } => {
-                self.enter_remains(TombstoneNumber(tombstone), remains);
+            Record::Remains { tombstone, retained_result } => {
+                self.insert_retained_result(TombstoneNumber(tombstone), retained_result);
             }
             Record::Worker(worker) => {
                 twice = self.store_worker(worker).map(|worker| format!("worker {}", worker.id));
@@ -749,14 +750,18 @@ impl State {
             Record::DeadLetters(record) => self.dead_letters = record,
             Record::Edits { job, edits } => {
                 if self.jobs.contains_key(job) {
-                    self.resize(job, |job| job.remember_edits(edits));
+                    self.edit_size(job, |job| job.remember_edits(edits));
                 }
             }
             Record::Schedule(schedule) => {
-                twice = self.store_schedule(*schedule).map(|it| format!("schedule {}", it.name));
+                twice = self
+                    .store_schedule(*schedule)
+                    .map(|schedule| format!("schedule {}", schedule.name));
             }
             Record::Token(token) => {
-                twice = self.store_token(*token).map(|it| format!("access token {}", it.name));
+                twice = self
+                    .store_token(*token)
+                    .map(|token_record| format!("access token {}", token_record.name));
             }
             Record::GossipKeys(keys) => self.access.gossip_keys = keys,
             Record::Closed => self.access.is_closed = true,
@@ -764,11 +769,11 @@ impl State {
             Record::FailedCall(number, record) => {
                 twice = self.restore_call(number, record, true)?;
             }
-            Record::LostTime(lost_time) => self.lost_time = lost_time,
+            Record::LostTime(lost_time) => self.leaderless_time = lost_time,
             Record::MarkedAttributes { attributes, is_local, marks } => {
                 read.push(Arc::new(SharedAttributes {
                     is_local,
-                    marks: marks.kept(),
+                    marks: marks.into_stored(),
                     ..Arc::unwrap_or_clone(attributes)
                 }));
             }
@@ -778,7 +783,7 @@ impl State {
                     saved
                         .map_or(Ok(()), invariants::check_saved)
                         .map_err(RestoreError::Contradiction)?;
-                    self.edit_holds(job, |it| *it = holds);
+                    self.edit_holds(job, |job_holds| *job_holds = holds);
                 }
             }
             Record::DeadLetterTombstone { queue, source, tombstone } => {
@@ -806,8 +811,10 @@ impl State {
             Record::ShareLimitChange(queue, change) => _ = self.limit_changes.insert(queue, change),
             Record::RateChange(queue, done) => _ = self.rate_changes.insert(queue, done),
             Record::RateWindowStart(queue, token) => {
-                self.restore_setting(&queue, |it| {
-                    it.window = it.window.map(|it| RateWindow { first_token: Some(token), ..it });
+                self.restore_setting(&queue, |record| {
+                    record.window = record
+                        .window
+                        .map(|rate_window| RateWindow { first_token: Some(token), ..rate_window });
                 });
             }
             Record::Retention(retention) => self.retention = retention,
@@ -831,7 +838,7 @@ impl State {
                 let is_new = self.insert_cancelled_parent(parent);
                 twice = (!is_new).then(|| "a cancelled parent".to_owned());
             }
-            Record::Shortage => self.is_short = true,
+            Record::Shortage => self.has_shortage = true,
             Record::LostDependency(id, below) => self.set_lost(&id, Some(below)),
             Record::ProvisionalQueue(queue) => {
                 self.restore_setting(&queue, |record| record.is_provisional = true);
@@ -841,24 +848,24 @@ impl State {
                     let saved =
                         SavedState { workflow: Some(workflow), ..Arc::unwrap_or_clone(saved) };
                     invariants::check_saved(&saved).map_err(RestoreError::Contradiction)?;
-                    self.edit_holds(job, |it| it.saved = Some(Arc::new(saved)));
+                    self.edit_holds(job, |holds| holds.saved = Some(Arc::new(saved)));
                 }
             }
             Record::OptionalSaves(job, optional) => {
                 if self.jobs.get(job).is_some_and(|job| job.saved().is_some()) {
-                    self.edit_holds(job, |it| {
-                        Arc::make_mut(it.saved.get_or_insert_default()).optional = optional;
+                    self.edit_holds(job, |holds| {
+                        Arc::make_mut(holds.saved.get_or_insert_default()).optional = optional;
                     });
                 }
             }
             Record::KeptDelay(job, run_at) => {
                 if self.jobs.contains_key(job) {
-                    self.resize(job, |job| job.phase.keep_delay(run_at));
+                    self.edit_size(job, |job| job.phase.keep_delay(run_at));
                 }
             }
             Record::WaitingSince(job, since) => {
                 if self.jobs.contains_key(job) {
-                    self.resize(job, |job| job.set_waiting_since(since));
+                    self.edit_size(job, |job| job.set_waiting_since(since));
                 }
             }
         }
@@ -878,11 +885,11 @@ impl State {
 
     fn restore_setting(&mut self, queue: &QueueName, edit: impl FnOnce(&mut QueueRecord)) {
         if let Some(record) = self.queues.get_mut(queue) {
-            self.indexes.bounds.leave(record);
+            self.indexes.limited_queues.leave(record);
             self.indexes.size -= record.weigh();
             edit(record);
             self.indexes.size += record.weigh();
-            self.indexes.bounds.enter(record);
+            self.indexes.limited_queues.enter(record);
         }
     }
 
@@ -905,7 +912,7 @@ impl State {
         }
         if let Some(mut conditional) = conditional {
             conditional.needs = self.needs.share(conditional.needs);
-            taken.extras.get_or_insert_default().conditional = Some(Box::new(conditional));
+            taken.optional_fields.get_or_insert_default().conditions = Some(Box::new(conditional));
         }
         self.indexes.add(&job, self.queues.get(&job.attributes.queue));
         read.job = Some(Arc::clone(&job));
@@ -919,7 +926,7 @@ impl State {
             ("jobs", self.jobs.len() as u64, header.jobs),
             ("tombstones", self.tombstones.len() as u64, header.tombstones),
             ("workers", self.workers.len() as u64, header.workers),
-            ("operations", self.memory.len() as u64, header.memory),
+            ("operations", self.recent_operations.len() as u64, header.recent_operations),
         ];
         match counted.into_iter().find(|(_, found, expected)| found != expected) {
             Some((what, found, expected)) => Err(RestoreError::NotWhole { what, found, expected }),

@@ -55,17 +55,17 @@ pub struct State {
     pub(crate) jobs: JobMap,
     pub(crate) tombstones: Tombstones,
     /// The results of jobs that left early, by the numbers of the jobs' tombstones.
-    pub(crate) remains: OrdMap<TombstoneNumber, RetainedResult>,
+    pub(crate) retained_results: OrdMap<TombstoneNumber, RetainedResult>,
     pub(crate) retention: RetentionRecord,
     /// Every queue that exists or still has jobs.
     pub(crate) queues: OrdMap<QueueName, QueueRecord>,
     /// The workers that recently got jobs, or that were drained.
     pub(crate) workers: OrdMap<WorkerId, WorkerRecord>,
     /// The operations that the state remembers to recognize repeats.
-    pub(crate) memory: OrdMap<RequestId, OperationRecord>,
+    pub(crate) recent_operations: OrdMap<RequestId, OperationRecord>,
     /// The adds that were merged into other jobs, and the keys of adds, to recognize repeats. They don't count towards the limit of
     /// `memory`, which would lock operators out.
-    pub(crate) merged: OrdMap<MergedId, MergedAdd>,
+    pub(crate) merged_adds: OrdMap<MergedId, MergedAdd>,
     /// The shares that have a period or a pause.
     pub(crate) share_times: OrdMap<Share, ShareTimes>,
     /// The queues whose shares are being updated after a change of their rate, each with the last share that is done.
@@ -85,7 +85,7 @@ pub struct State {
     pub(crate) cancelled_parents: OrdSet<CancelledParent>,
     pub(crate) erased: ErasedJobs,
     /// Whether a voter is short of disk or memory ([`Command::SetShortage`]).
-    pub(crate) is_short: bool,
+    pub(crate) has_shortage: bool,
     pub(crate) schedules: OrdMap<ScheduleName, Schedule>,
     pub(crate) access: AccessControl,
     pub(crate) audit: Audit,
@@ -93,17 +93,17 @@ pub struct State {
     pub(crate) indexes: Box<Indexes>,
     pub(crate) attributes: Interner<SharedAttributes>,
     pub(crate) needs: Interner<Needs>,
-    /// Snapshots store this field and `lost_time` only if the state follows a later version of the rules than the first.
+    /// Snapshots store this field and `leaderless_time` only if the state follows a later version of the rules than the first.
     pub(crate) dead_letters: DeadLetterRecord,
-    pub(crate) lost_time: LeaderlessTime,
+    pub(crate) leaderless_time: LeaderlessTime,
     /// The jobs that have left in the current entry. Empty between entries.
-    pub(crate) departed: RemovedJobs,
+    pub(crate) removed_jobs: RemovedJobs,
     /// The long payloads of the current entry. Empty between entries.
     pub(crate) to_store: PayloadsToStore,
     /// The transitions of jobs in the current entry, if the caller watches them. `None` between entries.
-    pub(crate) watched: Option<Vec<Transition>>,
+    pub(crate) transitions: Option<Vec<Transition>>,
     /// The queues whose jobs exist for the current command, if it is limited. `None` between commands.
-    pub(crate) reach: Option<QueueRestriction>,
+    pub(crate) restriction: Option<QueueRestriction>,
 }
 
 /// The results of applying one entry.
@@ -114,7 +114,7 @@ pub struct ApplyResult {
     /// The changes that callers may be waiting for, in the order in which they happened.
     pub changes: Vec<Change>,
     /// The finished jobs that left the state, in the order in which they left.
-    pub departed: RemovedJobs,
+    pub removed_jobs: RemovedJobs,
     /// The payloads that the caller must store.
     pub to_store: PayloadsToStore,
 }
@@ -210,21 +210,21 @@ impl State {
     pub fn apply(&mut self, entry: Entry) -> ApplyResult {
         let mut link = ChainHasher::begin(self.hash, &entry);
         let mut changes = Vec::new();
-        let mut steps_left = self.pass_time(entry.stamp, &mut changes);
+        let mut steps_left = self.advance_time(entry.stamp, &mut changes);
         let mut outcomes = Vec::with_capacity(entry.commands.len());
         for command in entry.commands {
-            let result = self.carry_out(command, &mut changes);
+            let result = self.apply_command(command, &mut changes);
             outcomes.push(Outcome { rev: self.rev, result });
-            self.take_steps(&mut steps_left, |state| state.go_on(&mut changes));
+            self.take_steps(&mut steps_left, |state| state.continue_pending_work(&mut changes));
         }
         if let Some(released) = self.indexes.ready.reservations.take_released() {
             changes.extend(released.into_iter().map(|worker| Change::Freed { worker }));
         }
         self.jobs.pack_edited();
-        self.indexes.garbage.sweep();
-        let departed = std::mem::take(&mut self.departed);
+        self.indexes.deferred_drops.sweep();
+        let removed_jobs = std::mem::take(&mut self.removed_jobs);
         let to_store = std::mem::take(&mut self.to_store);
-        let applied = ApplyResult { outcomes, changes, departed, to_store };
+        let applied = ApplyResult { outcomes, changes, removed_jobs, to_store };
         self.hash = link.end(self.rev, &applied);
         if cfg!(debug_assertions) {
             invariants::assert_after(self, &applied.changes);
@@ -259,10 +259,14 @@ impl State {
 
     /// The next times when the state changes because of time alone.
     pub fn deadlines(&self) -> Deadlines {
-        let Indexes { timers, bounds, ready, .. } = &*self.indexes;
-        let next_clock = timers.next_clock(self.lost_time.made_up_ms);
-        let on_clock =
-            [next_clock, bounds.next_window(), self.next_tombstone_at(), self.next_forgotten()];
+        let Indexes { timers, limited_queues, ready, .. } = &*self.indexes;
+        let next_clock = timers.next_clock(self.leaderless_time.made_up_ms);
+        let on_clock = [
+            next_clock,
+            limited_queues.next_window(),
+            self.next_tombstone_at(),
+            self.next_forgotten(),
+        ];
         let on_clock = on_clock.into_iter().chain([
             ready.reservations.ends_at(),
             self.next_result_end(),
@@ -293,7 +297,7 @@ impl State {
             || !matches!(self.repeat_of(claim), Ok(None))
     }
 
-    pub(crate) fn carry_out(
+    pub(crate) fn apply_command(
         &mut self,
         command: Command,
         changes: &mut Vec<Change>,
@@ -301,7 +305,7 @@ impl State {
         match command {
             Command::Add(add) => self.add(add.jobs, Vec::new(), &[], &NO_QUEUES, changes),
             Command::Claim(claim) => self.claim(&claim, &Capacity::new(), changes),
-            Command::Start(holding) => self.start(&holding, changes),
+            Command::Start(lease) => self.start(&lease, changes),
             Command::Heartbeat(heartbeat) => Ok(self.heartbeat(&heartbeat, changes)),
             Command::Complete(complete) => self.complete(complete, Vec::new(), &[], changes),
             Command::Fail(fail) => self.fail(&fail, changes),
@@ -309,9 +313,9 @@ impl State {
                 ReleaseWithDetails { release, reason: None, is_unstarted: false },
                 changes,
             ),
-            Command::ReleaseWith(release) => self.release(*release, changes),
+            Command::ReleaseWithDetails(release) => self.release(*release, changes),
             Command::SetShortage(is_short) => {
-                self.is_short = is_short;
+                self.has_shortage = is_short;
                 Ok(CommandReply::ShortageSet)
             }
             Command::Cancel(cancel) => self.cancel(&cancel, changes),
@@ -320,19 +324,21 @@ impl State {
                 self.operate(&operation, Some(expected), changes)
             }
             Command::WorkerDown(down) => self.worker_down(&down),
-            Command::Switch(version) => Ok(self.switch_to(version, changes)),
-            Command::TakeOver(taken) => Ok(self.take_over(&taken)),
-            Command::AddWith(add) => self.add(add.jobs, add.conditions, &[], &add.private, changes),
-            Command::ClaimWith(with) => self.claim(&with.claim, &with.capacity, changes),
-            Command::CompleteWith(with) => {
+            Command::SwitchVersion(version) => Ok(self.switch_to(version, changes)),
+            Command::BeginTerm(taken) => Ok(self.begin_term(&taken)),
+            Command::AddWithConditions(add) => {
+                self.add(add.jobs, add.conditions, &[], &add.private_queues, changes)
+            }
+            Command::ClaimWithCapacity(with) => self.claim(&with.claim, &with.capacity, changes),
+            Command::CompleteWithConditions(with) => {
                 self.complete(with.complete, with.conditions, &[], changes)
             }
-            Command::Fire(fire) => self.fire(&fire, changes),
-            Command::MakeRoom(room) => Ok(self.evict_finished(room)),
-            Command::Within(within) => self.within(*within, changes),
+            Command::FireSchedule(fire) => self.fire_schedule(&fire, changes),
+            Command::EvictFinishedJobs(eviction) => Ok(self.evict_finished(eviction)),
+            Command::Restricted(within) => self.apply_restricted(*within, changes),
             Command::AddUnique(unique) => {
                 let AddUnique { add, modes } = *unique;
-                self.add(add.jobs, add.conditions, &modes, &add.private, changes)
+                self.add(add.jobs, add.conditions, &modes, &add.private_queues, changes)
             }
             Command::CompleteUnique(unique) => {
                 let CompleteUnique { with, modes } = *unique;
@@ -340,17 +346,19 @@ impl State {
             }
             Command::PauseShare(pause) => self.pause_share_of_job(&pause),
             Command::PauseQueue(pause) => self.pause_queue_of_job(&pause),
-            Command::AddTo(add) => self.add_to(*add, changes),
+            Command::AddToExistingQueue(add) => self.add_to_existing_queue(*add, changes),
             Command::SetLease(set) => self.set_lease(&set, changes),
-            Command::CancelLate(cancel) => self.cancel_late(&cancel, changes),
+            Command::CancelByToken(cancel) => self.cancel_late(&cancel, changes),
             Command::Save(save) => self.save(*save, changes),
             Command::Wait(wait) => self.wait(&wait, None, changes),
-            Command::WaitWith(with) => self.wait(&with.wait, Some(&with), changes),
+            Command::WorkflowWait(with) => self.wait(&with.wait, Some(&with), changes),
             Command::Signal(signal) => self.signal(*signal, None, changes),
-            Command::SignalWith { signal, digest } => self.signal(*signal, Some(digest), changes),
-            Command::Send(message) => self.send(*message, changes),
+            Command::SignalWithDigest { signal, digest } => {
+                self.signal(*signal, Some(digest), changes)
+            }
+            Command::SendMessage(message) => self.send(*message, changes),
             Command::Restart(restart) => self.restart(*restart, changes),
-            Command::MarkAttempt(holding, mark) => self.mark_attempt(&holding, &mark, changes),
+            Command::MarkAttempt(lease, mark) => self.mark_attempt(&lease, &mark, changes),
             Command::Announce(announcement) => Ok(self.announce(&announcement)),
             Command::AddChildren(page) => self.add_children(*page, changes),
             Command::EvictRows(set) => Ok(self.evict_rows(set)),
@@ -367,20 +375,20 @@ impl State {
         edit: impl FnOnce(&mut Job),
     ) {
         self.rev.0 += 1;
-        self.replace(number, changes, edit);
+        self.edit_phase(number, changes, edit);
     }
 
     /// Like [`State::transition`], but keeps the revision. For clearing a job, because the purge has already cancelled it.
-    pub(crate) fn replace(
+    pub(crate) fn edit_phase(
         &mut self,
         number: JobNumber,
         changes: &mut Vec<Change>,
         edit: impl FnOnce(&mut Job),
     ) {
         let job = job_for_edit(&mut self.jobs, number);
-        let Indexes { bounds, counts, .. } = &*self.indexes;
-        let limited = bounds.on_grants.get(&job.attributes.queue);
-        let limited = limited.map(|queue| (queue.clone(), counts.of(queue).leased()));
+        let Indexes { limited_queues, counts, .. } = &*self.indexes;
+        let limited = limited_queues.on_grants.get(&job.attributes.queue);
+        let limited = limited.map(|queue| (queue.clone(), counts.get(queue).leased()));
         let heads_before = job.group().map(|_| self.indexes.groups.heads(job));
         let before = self.indexes.before(job);
         // The worker whose capacity the job uses, if the job has needs.
@@ -403,16 +411,16 @@ impl State {
         let concerns_family = !self.families.is_empty()
             && before.phase.state().is_terminal() != job.state().is_terminal();
         let share = job.share_in_queue().filter(|_| before.was_leased() != is_leased);
-        if let Some(watched) = &mut self.watched {
-            watched.push(Transition::of_change(&before.phase, job, self.rev));
+        if let Some(watched) = &mut self.transitions {
+            watched.push(Transition::from_change(&before.phase, job, self.rev));
         }
         changes.extend(self.indexes.change_of(job));
         if let Some(before) = heads_before {
             let heads = self.indexes.groups.heads(job);
             if concerns_family {
-                self.note_cancelled_parent(number);
+                self.record_cancelled_parent(number);
             }
-            self.follow_heads(before, heads, changes);
+            self.update_group_heads(before, heads, changes);
         }
         if let Some(share) = share {
             self.on_share_leased(&share, !is_leased, changes);
@@ -421,8 +429,8 @@ impl State {
             self.on_leased(&queue, leased_before, changes);
         }
         if let Some(worker) = freed {
-            if self.indexes.loads.of(&worker).is_none() {
-                self.indexes.ready.reservations.note_free(&worker, self.clock);
+            if self.indexes.loads.get(&worker).is_none() {
+                self.indexes.ready.reservations.record_free(&worker, self.clock);
             }
             changes.push(Change::Freed { worker });
         }
@@ -430,15 +438,15 @@ impl State {
             self.clear_stop(number);
         }
         if concerns_family {
-            self.follow_family(number, changes);
+            self.update_family(number, changes);
         }
         if is_completed {
-            self.jobs.note_completed(number);
+            self.jobs.record_completed(number);
         }
     }
 
     /// Makes the former heads of a group's lines unready, and the present ones ready if they waited only for their group.
-    pub(crate) fn follow_heads(
+    pub(crate) fn update_group_heads(
         &mut self,
         before: FifoHeads,
         heads: FifoHeads,
@@ -458,15 +466,15 @@ impl State {
     }
 
     /// Edits data of a job that affects neither its state nor its size. The job's deadline may change.
-    pub(crate) fn adjust(&mut self, number: JobNumber, edit: impl FnOnce(&mut Job)) {
+    pub(crate) fn edit_deadline(&mut self, number: JobNumber, edit: impl FnOnce(&mut Job)) {
         let job = job_for_edit(&mut self.jobs, number);
-        let times = JobDeadlines::of(job);
+        let times = JobDeadlines::from_job(job);
         edit(job);
         self.indexes.timers.follow(times, job);
     }
 
     /// Edits the attributes of a job that no worker holds. The job keeps its state, and its position among jobs of the same age.
-    pub(crate) fn recast(
+    pub(crate) fn edit_attributes(
         &mut self,
         number: JobNumber,
         changes: &mut Vec<Change>,
@@ -474,22 +482,22 @@ impl State {
     ) {
         let Self { jobs, indexes, .. } = self;
         let job = job_for_edit(jobs, number);
-        indexes.take_out(job);
+        indexes.remove_for_edit(job);
         let (queue, left) = (job.attributes.queue.clone(), indexes.groups.heads(job));
         let was_marked = job.marks().dead_letter_of.is_some();
         edit(job);
         let met = indexes.groups.heads(job);
-        indexes.put_in(job);
+        indexes.reinsert(job);
         // A job changes lines when it moves to another queue, or gets the mark of a dead letter.
         if job.attributes.queue != queue || job.marks().dead_letter_of.is_some() != was_marked {
             let heads = indexes.groups.heads(job);
-            self.follow_heads(met, heads, changes);
-            self.follow_heads(left, left, changes);
+            self.update_group_heads(met, heads, changes);
+            self.update_group_heads(left, left, changes);
         }
     }
 
     /// Edits data of a job that no index depends on, and that may change its size.
-    pub(crate) fn resize(&mut self, number: JobNumber, edit: impl FnOnce(&mut Job)) {
+    pub(crate) fn edit_size(&mut self, number: JobNumber, edit: impl FnOnce(&mut Job)) {
         let job = job_for_edit(&mut self.jobs, number);
         self.indexes.remove_size(job);
         edit(job);
@@ -499,7 +507,7 @@ impl State {
     /// Edits the holds of a job. Its saved values decide whether it has started, and count in its size as a dead letter.
     pub(crate) fn edit_holds(&mut self, number: JobNumber, edit: impl FnOnce(&mut JobHolds)) {
         let job = job_for_edit(&mut self.jobs, number);
-        let (times, stage) = (JobDeadlines::of(job), job.stage());
+        let (times, stage) = (JobDeadlines::from_job(job), job.stage());
         self.indexes.remove_size(job);
         job.edit_holds(edit);
         self.indexes.add_size(job);
@@ -513,40 +521,41 @@ impl State {
     }
 
     #[inline]
-    pub(crate) fn job_numbered(&self, number: JobNumber) -> JobRef<'_> {
+    pub(crate) fn job_by_number(&self, number: JobNumber) -> JobRef<'_> {
         self.jobs.get(number).expect("indexes contain only jobs of the state")
     }
 
     /// The job or the tombstone with this id, if it exists for the current command.
     #[inline]
     pub(crate) fn find(&self, id: &JobId) -> Option<FoundJobOrTombstone<'_>> {
-        match &self.reach {
+        match &self.restriction {
             None => self.find_anywhere(id),
-            Some(reach) => self.find_anywhere(id).filter(|kept| reach.has_job(kept)),
+            Some(restriction) => self.find_anywhere(id).filter(|found| restriction.has_job(found)),
         }
     }
 
     pub(crate) fn find_anywhere(&self, id: &JobId) -> Option<FoundJobOrTombstone<'_>> {
-        self.indexes.places.find(id, |place| match place {
+        self.indexes.ids.find(id, |location| match location {
             JobOrTombstoneNumber::Job(number) => {
                 let job = self.jobs.get(number).filter(|job| job.id == *id)?;
                 Some(FoundJobOrTombstone::Job(self.current(job)))
             }
             JobOrTombstoneNumber::Tombstone(number) => {
-                let tombstone = self.tombstones.get(number).filter(|it| it.id == *id)?;
+                let tombstone =
+                    self.tombstones.get(number).filter(|tombstone| tombstone.id == *id)?;
                 Some(FoundJobOrTombstone::Tombstone(number, tombstone))
             }
         })
     }
 
     /// Creates the phase of a job that ends now.
-    pub(crate) fn ending(&self, how: EndState) -> Phase {
-        Phase::Ended(self.ending_as(how))
+    pub(crate) fn ended_phase(&self, end_state: EndState) -> Phase {
+        Phase::Ended(self.job_end(end_state))
     }
 
-    pub(crate) fn ending_as(&self, how: EndState) -> JobEnd {
+    pub(crate) fn job_end(&self, end_state: EndState) -> JobEnd {
         let reap_at = self.clock.after(self.limits.retention_ms);
-        JobEnd { how, at: self.wall, reap_at, run_at: WallMs::default() }
+        JobEnd { end_state, at: self.wall, reap_at, run_at: WallMs::default() }
     }
 }
 
@@ -567,7 +576,7 @@ impl Indexes {
                 })
             }
             Phase::Ended(ending) => {
-                Some(Change::Ended { job: job.id.clone(), state: ending.how.state() })
+                Some(Change::Ended { job: job.id.clone(), state: ending.end_state.state() })
             }
             _ => None,
         }

@@ -113,7 +113,7 @@ impl State {
         changes: &mut Vec<Change>,
     ) -> CommandReply {
         let reaches_tenth = self.version < Version::TENTH && version >= Version::TENTH;
-        let once = if version > self.version { CallEffect::First } else { CallEffect::Duplicate };
+        let effect = if version > self.version { CallEffect::First } else { CallEffect::Duplicate };
         if self.version < Version::SEVENTH && version >= Version::SEVENTH {
             self.indexes.dependents.version = version;
             self.keep_waiting_for_lost_dependencies();
@@ -126,6 +126,6 @@ impl State {
             self.convert_rate_windows();
             self.wake_jobs_with_messages(changes);
         }
-        CommandReply::Switched(once)
+        CommandReply::Switched(effect)
     }
 }

@@ -31,17 +31,18 @@ pub struct AwsKeyId(u128);
 
 impl AwsKeyId {
     /// The id for the token with this SHA-256 hash.
-    pub fn of(token_hash: &[u8; 32]) -> Self {
+    pub fn from_token_hash(token_hash: &[u8; 32]) -> Self {
         let first = token_hash.first_chunk().expect("16 bytes are fewer than 32");
         Self(u128::from_be_bytes(*first) >> (128 - 5 * ID_LETTERS))
     }
 
     /// Reads an id. `None` if it hasn't the form of ours, such as the dummy key of a test.
     pub fn parse(text: &str) -> Option<Self> {
-        let letters = text.strip_prefix('Q').filter(|letters| letters.len() == ID_LETTERS)?;
-        let bits = letters.bytes().try_fold(0, |bits: u128, letter| match letter {
-            b'A'..=b'Z' => Some(bits << 5 | u128::from(letter - b'A')),
-            b'2'..=b'7' => Some(bits << 5 | u128::from(letter - b'2' + 26)),
+        let characters =
+            text.strip_prefix('Q').filter(|characters| characters.len() == ID_LETTERS)?;
+        let bits = characters.bytes().try_fold(0, |bits: u128, byte| match byte {
+            b'A'..=b'Z' => Some(bits << 5 | u128::from(byte - b'A')),
+            b'2'..=b'7' => Some(bits << 5 | u128::from(byte - b'2' + 26)),
             _ => None,
         });
         bits.map(Self)
@@ -61,7 +62,7 @@ pub struct AwsSecretDeriver(pub(crate) Hkdf<Sha256>);
 
 impl AwsSecretDeriver {
     /// The secret for the token with this SHA-256 hash: 40 characters.
-    pub fn of(&self, token_hash: &[u8; 32]) -> String {
+    pub fn get(&self, token_hash: &[u8; 32]) -> String {
         let mut secret = base32(&expand(&self.0, &[&b"aws secret "[..], token_hash].concat()));
         secret.truncate(SECRET_LETTERS);
         secret
@@ -197,10 +198,10 @@ mod tests {
     #[test]
     fn keys_never_change() {
         let hash = Sha256::digest("q0_0123456789abcdef0123456789abcdef").into();
-        assert_eq!(AwsKeyId::of(&hash).to_string(), "QZQ42IWVVTXKL34T3M2N");
-        assert_eq!(AwsKeyId::parse("QZQ42IWVVTXKL34T3M2N"), Some(AwsKeyId::of(&hash)));
+        assert_eq!(AwsKeyId::from_token_hash(&hash).to_string(), "QZQ42IWVVTXKL34T3M2N");
+        assert_eq!(AwsKeyId::parse("QZQ42IWVVTXKL34T3M2N"), Some(AwsKeyId::from_token_hash(&hash)));
         assert_eq!(
-            ClusterKey::derive(&[7; 32]).aws_secrets().of(&hash),
+            ClusterKey::derive(&[7; 32]).aws_secrets().get(&hash),
             "6knwxrqkxxbush3zcotlllxbaivwizxm65tf4nxc"
         );
         for other in

@@ -131,7 +131,8 @@ impl ExternalCertificate {
             Some(1..) => Err(ExternalCertificateError::Order),
             Some(0) if !contains(own, ALTERNATIVE_NAMES) => Err(ExternalCertificateError::Nameless),
             Some(0)
-                if contains(own, PURPOSES) && !FOR_SERVERS.iter().any(|it| contains(own, it)) =>
+                if contains(own, PURPOSES)
+                    && !FOR_SERVERS.iter().any(|bytes| contains(own, bytes)) =>
             {
                 Err(ExternalCertificateError::NotForServers)
             }

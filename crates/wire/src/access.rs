@@ -37,19 +37,20 @@ impl AccessToken {
     pub fn parse(text: &str) -> Result<Self, InvalidAccessToken> {
         let is_sound =
             (16..=256).contains(&text.len()) && text.bytes().all(|b| b.is_ascii_graphic());
-        let token = is_sound.then(|| Self::of(text.to_owned()));
+        let token = is_sound.then(|| Self::from_text(text.to_owned()));
         token.filter(|token| !token.has_lost_pin()).ok_or(InvalidAccessToken)
     }
 
     /// Whether this is a token with a pin that is quoted, cut off or mistyped. It would be sent in clear.
     fn has_lost_pin(&self) -> bool {
         let is_long = |rest: &str| {
-            rest.bytes().take_while(|it| it.is_ascii_alphanumeric() || *it == b'_').count() >= 32
+            rest.bytes().take_while(|byte| byte.is_ascii_alphanumeric() || *byte == b'_').count()
+                >= 32
         };
         self.pin().is_none() && self.text.split_once(PINNED).is_some_and(|(_, rest)| is_long(rest))
     }
 
-    const fn of(text: String) -> Self {
+    const fn from_text(text: String) -> Self {
         Self { text, source: None }
     }
 
@@ -78,7 +79,8 @@ impl AccessToken {
     pub fn may_be(name: &str) -> bool {
         let is_path = name.starts_with(['/', '.', '~'])
             || (name.contains('.') && (name.len() < 64 || name.contains('/')));
-        (Self::parse(name.trim()).is_ok() || Self::of(name.to_owned()).has_lost_pin()) && !is_path
+        (Self::parse(name.trim()).is_ok() || Self::from_text(name.to_owned()).has_lost_pin())
+            && !is_path
     }
 
     /// The part of the token that must stay secret: without the beginning that all tokens of its cluster have.
@@ -101,23 +103,23 @@ impl AccessToken {
     pub fn generate() -> Self {
         let mut random = [0; 24];
         getrandom::fill(&mut random).expect("every supported system has random bytes");
-        Self::of(format!("{OF_CLUSTER}{}", HEXLOWER.encode(&random)))
+        Self::from_text(format!("{OF_CLUSTER}{}", HEXLOWER.encode(&random)))
     }
 
     /// The same token of a cluster with the pin of the cluster's CA, for clients that use TLS. It replaces an earlier pin.
     #[must_use]
     pub fn with_pin(&self, pin: &str) -> Self {
         match self.clone().without_pin().text.strip_prefix(OF_CLUSTER) {
-            Some(random) => Self::of(format!("{PINNED}{pin}_{random}")),
+            Some(random) => Self::from_text(format!("{PINNED}{pin}_{random}")),
             None => self.clone(),
         }
     }
 
     /// The token in the header `Authorization`, if it looks like one that a cluster keeps. The pin is left out, because it
     /// changes with the cluster key.
-    pub fn of_cluster(credentials: &str) -> Option<Self> {
+    pub fn from_cluster(credentials: &str) -> Option<Self> {
         let (scheme, given) = credentials.split_at_checked(SCHEME.len())?;
-        let given = Self::of(given.to_owned()).without_pin();
+        let given = Self::from_text(given.to_owned()).without_pin();
         let is_of_cluster =
             scheme.eq_ignore_ascii_case(SCHEME) && given.text.starts_with(OF_CLUSTER);
         is_of_cluster.then_some(given)
@@ -127,7 +129,7 @@ impl AccessToken {
         if self.pin().is_none() {
             return self;
         }
-        Self::of(format!("{OF_CLUSTER}{}", self.secret()))
+        Self::from_text(format!("{OF_CLUSTER}{}", self.secret()))
     }
 
     /// Whether a cluster can keep this token: nobody can guess its secret.
@@ -210,9 +212,9 @@ mod tests {
         for pin in ["a".repeat(52), "b".repeat(52)] {
             let pinned = token.with_pin(&pin);
             assert_eq!(pinned.pin(), Some(&*pin));
-            assert_eq!(AccessToken::of_cluster(&pinned.credentials()), Some(token.clone()));
+            assert_eq!(AccessToken::from_cluster(&pinned.credentials()), Some(token.clone()));
         }
-        assert_eq!(AccessToken::of_cluster(&token.credentials()), Some(token));
+        assert_eq!(AccessToken::from_cluster(&token.credentials()), Some(token));
     }
 
     #[test]
@@ -235,9 +237,9 @@ mod tests {
     fn a_token_of_a_cluster_is_distinguished_from_others() {
         let token = AccessToken::generate();
         assert!(token.is_long_secret() && token != AccessToken::generate());
-        assert_eq!(AccessToken::of_cluster(&token.credentials()), Some(token));
+        assert_eq!(AccessToken::from_cluster(&token.credentials()), Some(token));
         for other in ["", "Bearer", "Bearer 0123456789abcdef", "Basic cTBfYTpi"] {
-            assert_eq!(AccessToken::of_cluster(other), None, "{other}");
+            assert_eq!(AccessToken::from_cluster(other), None, "{other}");
         }
     }
 

@@ -98,7 +98,7 @@ impl ConfigChange {
     /// Reads a body as values by key, written as in command-line flags. Skips `null`. The server's configuration
     /// checks the keys and values later.
     pub fn parse(body: &[u8]) -> Result<BTreeMap<String, String>, ApiError> {
-        let fields = Fields::of_body(body)?;
+        let fields = Fields::from_body(body)?;
         let given = fields.rest().filter(|(_, json)| *json != "null");
         given.map(|(key, json)| setting(key, json)).collect()
     }

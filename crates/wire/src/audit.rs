@@ -40,7 +40,7 @@ impl AuditQuery {
     /// Reads the query.
     pub fn parse(query: Option<&str>) -> Result<Self, ApiError> {
         let parameters = query::parameters(query.unwrap_or_default(), KINDS)?;
-        let mut fields = Fields::of_parameters(&parameters)?;
+        let mut fields = Fields::from_parameters(&parameters)?;
         let read = Self {
             since_ms: fields.integer("since_ms", 0..=(1 << 53) - 1)?,
             limit: limit(&mut fields)?.unwrap_or(LIMIT_DEFAULT),

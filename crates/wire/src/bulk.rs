@@ -47,7 +47,7 @@ pub struct JobChanges {
 }
 
 impl JobChanges {
-    fn of_fields(fields: &mut Fields<'_>) -> Result<Self, ApiError> {
+    fn from_fields(fields: &mut Fields<'_>) -> Result<Self, ApiError> {
         not_both(fields, "delay_ms", "run_at_ms")?;
         let payload = fields.raw("payload").map(ToOwned::to_owned);
         let bytes = payload.as_ref().map_or(0, |payload| payload.get().len());
@@ -57,7 +57,9 @@ impl JobChanges {
         let changes = Self {
             back: false,
             queue: fields.name("queue", QueueName::parse)?,
-            priority: fields.integer("priority", 0..=100)?.and_then(|it| it.try_into().ok()),
+            priority: fields
+                .integer("priority", 0..=100)?
+                .and_then(|number| number.try_into().ok()),
             delay_ms: fields.duration_ms("delay_ms", 0..=DELAY_MS_MAX)?,
             run_at_ms: fields.integer("run_at_ms", 0..=(1 << 53) - 1)?,
             tags: tags(fields)?,
@@ -86,8 +88,9 @@ impl JobChanges {
 }
 
 fn tags(fields: &mut Fields<'_>) -> Result<BTreeMap<String, Option<String>>, ApiError> {
-    let wanted = "an object of strings; `null` removes a tag";
-    let tags: BTreeMap<String, Option<String>> = fields.value("tags", wanted)?.unwrap_or_default();
+    let expected = "an object of strings; `null` removes a tag";
+    let tags: BTreeMap<String, Option<String>> =
+        fields.value("tags", expected)?.unwrap_or_default();
     let is_long = |text: &String| text.len() > 256;
     if tags.len() > TAGS_MAX
         || tags.iter().any(|(key, value)| is_long(key) || value.as_ref().is_some_and(is_long))
@@ -130,10 +133,10 @@ pub struct ChangeRequest {
 impl ChangeRequest {
     /// Reads a body.
     pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
-        let mut fields = Fields::of_body(body)?;
+        let mut fields = Fields::from_body(body)?;
         let request = Self {
             work_id: work_id(&mut fields)?,
-            changes: JobChanges::of_fields(&mut fields)?,
+            changes: JobChanges::from_fields(&mut fields)?,
             by: by(&mut fields)?,
             request_id: fields.request_id()?,
         };
@@ -149,7 +152,7 @@ impl ChangeRequest {
 /// The result of changing jobs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum BulkDone {
+pub enum BulkStatus {
     /// Finished jobs were retried.
     Retried,
     /// Unfinished jobs were cancelled.
@@ -164,7 +167,7 @@ pub enum BulkDone {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ChangeResponse {
     /// `changed`.
-    pub status: BulkDone,
+    pub status: BulkStatus,
     /// The job's id.
     pub work_id: JobId,
     /// `true` if an earlier call already did this; absent otherwise.
@@ -177,7 +180,7 @@ pub struct ChangeResponse {
 /// An action on many jobs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum BulkDeed {
+pub enum BulkVerb {
     /// Retries finished jobs: failed jobs, unless `state` names others.
     Retry,
     /// Cancels unfinished jobs.
@@ -188,12 +191,14 @@ pub enum BulkDeed {
     Change,
 }
 
-impl BulkDeed {
+impl BulkVerb {
     /// The states of the affected jobs if the request names no state.
     pub fn states(self, change: Option<&JobChanges>) -> Vec<JobState> {
         let waiting = [JobState::Scheduled, JobState::Blocked, JobState::Pending];
         let held = [JobState::Claimed, JobState::Running];
-        let is_timed = change.is_some_and(|it| it.delay_ms.is_some() || it.run_at_ms.is_some());
+        let is_timed = change.is_some_and(|job_changes| {
+            job_changes.delay_ms.is_some() || job_changes.run_at_ms.is_some()
+        });
         match self {
             Self::Retry | Self::Discard => vec![JobState::Failed],
             Self::Cancel => [&waiting[..], &held[..]].concat(),
@@ -221,7 +226,7 @@ impl BulkDeed {
 pub struct BulkRequest {
     /// The action.
     #[serde(rename = "do")]
-    pub deed: BulkDeed,
+    pub deed: BulkVerb,
     /// The conditions that the jobs must meet. `{}` means all jobs.
     #[serde(rename = "where")]
     pub filter: JobFilter,
@@ -263,14 +268,14 @@ fn as_text<S: serde::Serializer>(cursor: &Option<Cursor>, to: S) -> Result<S::Ok
 
 /// A bulk request, and perhaps the ids in its `where.work_ids`.
 #[derive(Debug, Clone)]
-pub struct BulkAmong {
+pub struct BulkSelection {
     /// The action and the other conditions.
     pub request: BulkRequest,
     /// Only jobs with one of these ids, at most 1000. `None`: any id. The server refuses an empty list.
     pub work_ids: Option<Vec<JobId>>,
 }
 
-impl BulkAmong {
+impl BulkSelection {
     /// Reads a body without `where.retrying`.
     pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
         Self::read(body, |_| Ok(()))
@@ -279,8 +284,9 @@ impl BulkAmong {
     /// Reads any body. Also returns its `where.retrying`.
     pub fn parse_with_retrying(body: &[u8]) -> Result<(Self, Option<bool>), ApiError> {
         let mut retrying = None;
-        let among =
-            Self::read(body, |it| it.boolean_parameter("retrying").map(|it| retrying = it))?;
+        let among = Self::read(body, |fields| {
+            fields.boolean_parameter("retrying").map(|flag| retrying = flag)
+        })?;
         Ok((among, retrying))
     }
 
@@ -303,7 +309,7 @@ impl BulkAmong {
     }
 }
 
-impl Serialize for BulkAmong {
+impl Serialize for BulkSelection {
     // Not derived, because the ids belong inside a field of the request.
     fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         #[derive(Serialize)]
@@ -337,9 +343,10 @@ impl BulkRequest {
         body: &[u8],
         more: impl FnOnce(&mut Fields<'_>) -> Result<(), ApiError>,
     ) -> Result<Self, ApiError> {
-        let mut fields = Fields::of_body(body)?;
-        let wanted = "\"retry\", \"cancel\", \"discard\" or \"change\"";
-        let deed: BulkDeed = fields.value("do", wanted)?.ok_or_else(|| missing("do", wanted))?;
+        let mut fields = Fields::from_body(body)?;
+        let expected = "\"retry\", \"cancel\", \"discard\" or \"change\"";
+        let verb: BulkVerb =
+            fields.value("do", expected)?.ok_or_else(|| missing("do", expected))?;
         let filter = nested(&mut fields, "where", |inner| {
             // A variable that was never set would mean all jobs.
             let is_empty = |value: &str| matches!(value, "null" | "\"\"" | "[]" | "{}");
@@ -347,12 +354,12 @@ impl BulkRequest {
                 return Err(ApiError::invalid(name, NOT_EMPTY));
             }
             more(inner)?;
-            JobFilter::of_fields(inner)
+            JobFilter::from_fields(inner)
         })?;
         let filter = filter.ok_or_else(|| {
             missing("where", "the jobs that are meant, such as {\"queue\": \"mail\"}; {} means all")
         })?;
-        let change = nested(&mut fields, "change", JobChanges::of_fields)?;
+        let change = nested(&mut fields, "change", JobChanges::from_fields)?;
         let limit = fields.integer("limit", 1..=u64::from(RETRY_MAX))?;
         let after = fields.value::<String>("after", "the `next` of an earlier call")?;
         let after = after.map(|text| {
@@ -360,7 +367,7 @@ impl BulkRequest {
                 .ok_or_else(|| ApiError::invalid("after", "must be the `next` of an earlier call"))
         });
         let request = Self {
-            deed,
+            deed: verb,
             filter,
             limit: limit.and_then(|limit| limit.try_into().ok()).unwrap_or(JOBS_AT_ONCE),
             after: after.transpose()?,
@@ -375,22 +382,22 @@ impl BulkRequest {
         };
         fields.finish_of::<Self>()?;
         let is_allowed =
-            |state| deed.is_for(state) || request.ignore_dependencies && state == JobState::Blocked;
+            |state| verb.is_for(state) || request.ignore_dependencies && state == JobState::Blocked;
         if let Some(state) = request.filter.states.iter().find(|state| !is_allowed(**state)) {
             let reason = format!("can't be `{}` for this action", state.as_str());
             return Err(ApiError::invalid("where.state", reason));
         }
-        if request.ignore_dependencies && deed != BulkDeed::Retry {
+        if request.ignore_dependencies && verb != BulkVerb::Retry {
             return Err(ApiError::invalid("ignore_dependencies", "is only for \"do\": \"retry\""));
         }
-        if request.filter.past.archived == Some(true) && deed != BulkDeed::Discard {
+        if request.filter.past.archived == Some(true) && verb != BulkVerb::Discard {
             return Err(ApiError::invalid("where.archived", "is only for \"do\": \"discard\""));
         }
         if request.summary && !request.dry_run {
             return Err(ApiError::invalid("summary", "requires `dry_run`"));
         }
         let changes = request.change.as_ref().is_some_and(|change| !change.are_none());
-        match (request.deed == BulkDeed::Change, changes) {
+        match (request.deed == BulkVerb::Change, changes) {
             (true, false) => Err(missing("change", "the changes, such as {\"priority\": 80}")),
             (false, true) => Err(ApiError::invalid("change", "is only for \"do\": \"change\"")),
             _ => Ok(request),
@@ -406,7 +413,7 @@ fn nested<T>(
 ) -> Result<Option<T>, ApiError> {
     let Some(raw) = fields.raw(name).filter(|raw| raw.get() != "null") else { return Ok(None) };
     let mut inner =
-        Fields::of_raw(raw).map_err(|_| ApiError::invalid(name, "must be an object"))?;
+        Fields::from_raw(raw).map_err(|_| ApiError::invalid(name, "must be an object"))?;
     let value = read(&mut inner).and_then(|value| inner.finish().map(|()| value));
     value.map(Some).map_err(|problem| {
         let field = problem.details.get("field").and_then(serde_json::Value::as_str).unwrap_or("");
@@ -419,7 +426,7 @@ fn nested<T>(
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BulkResponse {
     /// `retried`, `cancelled`, `discarded` or `changed`, also when no job was found.
-    pub status: BulkDone,
+    pub status: BulkStatus,
     /// How many jobs were affected, or would be.
     pub count: u64,
     /// After a `dry_run`: the ids of the first jobs, at most 10.

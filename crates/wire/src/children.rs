@@ -53,7 +53,7 @@ pub struct AddChildrenRequest<Item = AddRequest> {
 impl AddChildrenRequest {
     /// Reads a body.
     pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
-        let Batch { items, mut fields } = Batch::of_body(body)?;
+        let Batch { items, mut fields } = Batch::from_body(body)?;
         let items = items.unwrap_or_default().into_iter();
         let items = items.map(BatchItem::into_fields).enumerate().map(add_item);
         let page = Self {
@@ -85,7 +85,7 @@ impl AddChildrenRequest {
             ));
         }
         if self.token.is_none()
-            && self.name.as_ref().is_some_and(|it| it.as_str() != SET_NAME_DEFAULT)
+            && self.name.as_ref().is_some_and(|name| name.as_str() != SET_NAME_DEFAULT)
         {
             return Err(ApiError::invalid(
                 "name",
@@ -106,7 +106,7 @@ impl AddChildrenRequest {
 }
 
 fn index(fields: &mut Fields<'_>, name: &str) -> Result<Option<u32>, ApiError> {
-    Ok(fields.integer(name, 0..=CHILDREN_MAX.into())?.and_then(|it| it.try_into().ok()))
+    Ok(fields.integer(name, 0..=CHILDREN_MAX.into())?.and_then(|number| number.try_into().ok()))
 }
 
 /// The response to `POST /work/children`.
@@ -275,7 +275,7 @@ impl ChildrenQuery {
             numbers: &["after", "limit", "token"],
         };
         let parameters = query::parameters(query.unwrap_or_default(), kinds)?;
-        let mut fields = Fields::of_parameters(&parameters)?;
+        let mut fields = Fields::from_parameters(&parameters)?;
         let states = "`unfinished`, `completed`, `failed`, `cancelled` or `expired`";
         let query = Self {
             name: fields.name("name", StepName::parse)?,

@@ -109,14 +109,14 @@ impl ClaimRequest {
     pub fn parse(kind: ClaimKind, body: &[u8], query: Option<&str>) -> Result<Self, ApiError> {
         let parameters = query::parameters(query.unwrap_or_default(), KINDS)?;
         let is_in_query = is_empty(body) && !parameters.is_empty();
-        let mut fields = if is_in_query { Fields::none() } else { Fields::of_body(body)? };
+        let mut fields = if is_in_query { Fields::none() } else { Fields::from_body(body)? };
         for (name, value) in &parameters {
             fields.insert(name, value)?;
         }
-        Self::of_fields(kind, fields)
+        Self::from_fields(kind, fields)
     }
 
-    pub(super) fn of_fields(kind: ClaimKind, mut fields: Fields<'_>) -> Result<Self, ApiError> {
+    pub(super) fn from_fields(kind: ClaimKind, mut fields: Fields<'_>) -> Result<Self, ApiError> {
         fields.alias("node_id", "worker_id")?;
         fields.alias("queues", "queue")?;
         fields.alias("work_types", "work_type")?;

@@ -60,7 +60,7 @@ impl StatusQuery {
     pub fn parse(query: Option<&str>) -> Result<Self, ApiError> {
         let kinds = NonStringParameters { numbers: &["queues"], ..NonStringParameters::default() };
         let parameters = query::parameters(query.unwrap_or_default(), kinds)?;
-        let mut fields = Fields::of_parameters(&parameters)?;
+        let mut fields = Fields::from_parameters(&parameters)?;
         let queues = fields.integer("queues", 0..=u64::from(PAGE_MAX))?;
         let queues = queues.and_then(|queues| queues.try_into().ok());
         fields.finish_of::<Self>().map(|()| Self { queues })
@@ -259,7 +259,7 @@ impl LeaseQuery {
     pub fn parse(query: Option<&str>) -> Result<Self, ApiError> {
         let parameters =
             query::parameters(query.unwrap_or_default(), NonStringParameters::default())?;
-        let mut fields = Fields::of_parameters(&parameters)?;
+        let mut fields = Fields::from_parameters(&parameters)?;
         let of = fields.value("of", "`leader`")?;
         let fitness = query::flag(&mut fields, "fitness")?;
         fields.finish_of::<Self>().map(|()| Self { of, fitness })

@@ -52,15 +52,15 @@ pub struct DiscardedJobs {
 impl DiscardRequest {
     /// Reads a body: `work_id`, or `queue` with `limit`.
     pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
-        let mut fields = Fields::of_body(body)?;
+        let mut fields = Fields::from_body(body)?;
         let request =
-            Self { which: Discarded::of_fields(&mut fields)?, request_id: fields.request_id()? };
+            Self { which: Discarded::from_fields(&mut fields)?, request_id: fields.request_id()? };
         fields.finish_of::<Self>().map(|()| request)
     }
 }
 
 impl Discarded {
-    fn of_fields(fields: &mut Fields<'_>) -> Result<Self, ApiError> {
+    fn from_fields(fields: &mut Fields<'_>) -> Result<Self, ApiError> {
         if let Some(work_id) = fields.name("work_id", JobId::parse)? {
             if let Some(field) = ["queue", "limit"].iter().find(|name| fields.has(name)) {
                 let reason = "can't be combined with `work_id`; send one of them";
@@ -116,7 +116,7 @@ pub struct SetDeadLettersRequest {
 impl SetDeadLettersRequest {
     /// Reads a body.
     pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
-        let mut fields = Fields::of_body(body)?;
+        let mut fields = Fields::from_body(body)?;
         let request = Self {
             max_jobs: fields
                 .patch("max_jobs", |fields| fields.integer("max_jobs", 0..=LIMIT_MAX))?,
@@ -151,7 +151,8 @@ mod tests {
 
     #[test]
     fn a_discard_is_about_one_job_or_a_queue() {
-        let which = |body: &str| DiscardRequest::parse(body.as_bytes()).map(|it| it.which);
+        let which =
+            |body: &str| DiscardRequest::parse(body.as_bytes()).map(|request| request.which);
         let job = Discarded::Job { work_id: JobId::parse("j").unwrap() };
         assert_eq!(which(r#"{"work_id":"j"}"#).unwrap(), job);
         let queue = QueueName::parse("q").unwrap();

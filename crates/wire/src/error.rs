@@ -179,10 +179,10 @@ impl ApiError {
     /// The same error for an item of a batch: adds `details.index`, and puts `items[3].` before the field's name.
     #[must_use]
     pub fn at(self, batch: &str, index: usize) -> Self {
-        let place = format!("{batch}[{index}]");
+        let location = format!("{batch}[{index}]");
         let field = self.details.get("field").and_then(Value::as_str);
-        let field = field.map_or_else(|| place.clone(), |field| format!("{place}.{field}"));
-        let error = format!("{place}: {}", self.error);
+        let field = field.map_or_else(|| location.clone(), |field| format!("{location}.{field}"));
+        let error = format!("{location}: {}", self.error);
         Self { error, ..self }.with("field", field).with("index", index)
     }
 
@@ -190,12 +190,12 @@ impl ApiError {
     #[must_use]
     pub fn alone(mut self) -> Self {
         let Some(index) = self.details.remove("index") else { return self };
-        let place = format!("items[{index}]");
-        let sentence = self.error.strip_prefix(&format!("{place}: ")).map(str::to_owned);
+        let location = format!("items[{index}]");
+        let sentence = self.error.strip_prefix(&format!("{location}: ")).map(str::to_owned);
         self.error = sentence.unwrap_or(self.error);
         let field = self.details.remove("field");
         let field = field.as_ref().and_then(Value::as_str);
-        match field.and_then(|field| field.strip_prefix(&format!("{place}."))) {
+        match field.and_then(|field| field.strip_prefix(&format!("{location}."))) {
             Some(field) => self.with("field", field),
             None => self,
         }

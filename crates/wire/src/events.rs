@@ -104,7 +104,7 @@ impl EventsQuery {
     /// Reads the query.
     pub fn parse(query: Option<&str>) -> Result<Self, ApiError> {
         let parameters = query::parameters(query.unwrap_or_default(), KINDS)?;
-        let mut fields = Fields::of_parameters(&parameters)?;
+        let mut fields = Fields::from_parameters(&parameters)?;
         let patterns: Vec<String> =
             fields.value("types", "names of types, such as \"job_*\"")?.unwrap_or_default();
         let read = Self {
@@ -119,7 +119,8 @@ impl EventsQuery {
     pub fn wants(&self, event_type: EventType, queue: Option<&QueueName>) -> bool {
         let is_usual = self.types.is_empty() && event_type != EventType::Audit;
         let is_type = is_usual || self.types.contains(&event_type);
-        let is_queue = self.queues.is_empty() || queue.is_none_or(|it| self.queues.contains(it));
+        let is_queue =
+            self.queues.is_empty() || queue.is_none_or(|queue| self.queues.contains(queue));
         event_type == EventType::Gap || (is_type && is_queue)
     }
 }

@@ -79,7 +79,7 @@ fn is_utf16(body: &[u8]) -> bool {
 fn bracket_count(json: &[u8]) -> usize {
     // With sums that fit a byte, the compiler counts many bytes at once.
     let count =
-        |block: &[u8]| block.iter().map(|it| u8::from(matches!(it, b'[' | b'{'))).sum::<u8>();
+        |block: &[u8]| block.iter().map(|byte| u8::from(matches!(byte, b'[' | b'{'))).sum::<u8>();
     json.chunks(128).map(|block| usize::from(count(block))).sum()
 }
 
@@ -110,11 +110,11 @@ pub(super) fn parse<T: DeserializeOwned>(raw: &RawValue) -> Option<T> {
 fn parse_or_explain<T: DeserializeOwned>(
     raw: &RawValue,
     name: &str,
-    wanted: impl fmt::Display,
+    expected: impl fmt::Display,
 ) -> Result<T, ApiError> {
     parse(raw).ok_or_else(|| {
         let excess = if is_oversized(raw) { "is too large, and " } else { "" };
-        ApiError::invalid(name, format!("{excess}must be {wanted}"))
+        ApiError::invalid(name, format!("{excess}must be {expected}"))
     })
 }
 
@@ -168,17 +168,17 @@ fn plain_string(raw: &RawValue) -> Option<&str> {
 
 impl<'body> Fields<'body> {
     /// Reads a body, which must be one JSON object.
-    pub(super) fn of_body(body: &'body [u8]) -> Result<Self, ApiError> {
-        Self::of_text(checked_text(body)?)
+    pub(super) fn from_body(body: &'body [u8]) -> Result<Self, ApiError> {
+        Self::from_text(checked_text(body)?)
     }
 
-    /// Like [`Fields::of_body`], but accepts an empty body as an object without fields.
-    pub(super) fn of_optional_body(body: &'body [u8]) -> Result<Self, ApiError> {
-        if is_empty(body) { Ok(Self::none()) } else { Self::of_body(body) }
+    /// Like [`Fields::from_body`], but accepts an empty body as an object without fields.
+    pub(super) fn from_optional_body(body: &'body [u8]) -> Result<Self, ApiError> {
+        if is_empty(body) { Ok(Self::none()) } else { Self::from_body(body) }
     }
 
     /// Reads query parameters.
-    pub(super) fn of_parameters(parameters: &'body Parameters) -> Result<Self, ApiError> {
+    pub(super) fn from_parameters(parameters: &'body Parameters) -> Result<Self, ApiError> {
         let mut fields = Self::none();
         for (name, value) in parameters {
             fields.insert(name, value)?;
@@ -187,12 +187,12 @@ impl<'body> Fields<'body> {
     }
 
     /// Reads an object within a body that was already checked.
-    pub(super) fn of_raw(object: &'body RawValue) -> Result<Self, ApiError> {
-        Self::of_text(object.get())
+    pub(super) fn from_raw(object: &'body RawValue) -> Result<Self, ApiError> {
+        Self::from_text(object.get())
     }
 
     /// Reads the result of [`checked_text`].
-    fn of_text(text: &'body str) -> Result<Self, ApiError> {
+    fn from_text(text: &'body str) -> Result<Self, ApiError> {
         serde_json::from_str(text).map_err(|error| match error.classify() {
             Category::Data => misfit(&error),
             _ => ApiError::new(Code::InvalidJson, format!("The body is not JSON: {error}.")),
@@ -244,9 +244,9 @@ impl<'body> Fields<'body> {
     pub(super) fn value<T: DeserializeOwned>(
         &mut self,
         name: &str,
-        wanted: impl fmt::Display,
+        expected: impl fmt::Display,
     ) -> Result<Option<T>, ApiError> {
-        self.given(name).map(|raw| parse_or_explain(raw, name, wanted)).transpose()
+        self.given(name).map(|raw| parse_or_explain(raw, name, expected)).transpose()
     }
 
     /// Takes a text for people, and accepts any value: half a surrogate pair becomes U+FFFD, and values other than
@@ -309,11 +309,11 @@ impl<'body> Fields<'body> {
         name: &str,
         range: RangeInclusive<u64>,
     ) -> Result<Option<u64>, ApiError> {
-        let wanted = format_args!("an integer from {} to {}", range.start(), range.end());
+        let expected = format_args!("an integer from {} to {}", range.start(), range.end());
         let Some(raw) = self.given(name) else { return Ok(None) };
         match whole(raw).filter(|value| range.contains(value)) {
             Some(value) => Ok(Some(value)),
-            None => Err(ApiError::invalid(name, format!("must be {wanted}"))),
+            None => Err(ApiError::invalid(name, format!("must be {expected}"))),
         }
     }
 
@@ -341,7 +341,7 @@ impl<'body> Fields<'body> {
         unit_ms: u64,
         range: RangeInclusive<u64>,
     ) -> Result<Option<u64>, ApiError> {
-        let wanted = format_args!(
+        let expected = format_args!(
             "a duration from {} to {} ms: an integer, or a string such as \"30s\" or \"1h 5m\"",
             range.start(),
             range.end()
@@ -354,7 +354,7 @@ impl<'body> Fields<'body> {
         };
         match ms.filter(|ms| range.contains(ms)) {
             Some(ms) => Ok(Some(ms)),
-            None => Err(ApiError::invalid(name, format!("must be {wanted}"))),
+            None => Err(ApiError::invalid(name, format!("must be {expected}"))),
         }
     }
 
@@ -390,10 +390,10 @@ impl<'body> Fields<'body> {
         name: &str,
         entries_max: usize,
     ) -> Result<BTreeMap<String, String>, ApiError> {
-        let wanted = format_args!("an object of at most {entries_max} strings, each named once");
+        let expected = format_args!("an object of at most {entries_max} strings, each named once");
         let Some(raw) = self.given(name) else { return Ok(BTreeMap::new()) };
-        let invalid = || ApiError::invalid(name, format!("must be {wanted}"));
-        let entries = Fields::of_raw(raw).map_err(|_| invalid())?.fields;
+        let invalid = || ApiError::invalid(name, format!("must be {expected}"));
+        let entries = Fields::from_raw(raw).map_err(|_| invalid())?.fields;
         if entries.len() > entries_max {
             return Err(invalid());
         }
@@ -416,11 +416,11 @@ impl<'body> Fields<'body> {
 
     /// Takes a list of at most 1000 values, unchanged.
     pub(super) fn items(&mut self, name: &str) -> Result<Option<Vec<&'body RawValue>>, ApiError> {
-        let wanted = format_args!("must be a list of at most {} items", super::BATCH_ITEMS_MAX);
+        let expected = format_args!("must be a list of at most {} items", super::BATCH_ITEMS_MAX);
         let Some(raw) = self.raw(name) else { return Ok(None) };
-        let list = RawList::of(raw).ok_or_else(|| ApiError::invalid(name, wanted))?;
+        let list = RawList::from_raw(raw).ok_or_else(|| ApiError::invalid(name, expected))?;
         if list.count > super::BATCH_ITEMS_MAX {
-            return Err(ApiError::invalid(name, wanted).with("count", list.count));
+            return Err(ApiError::invalid(name, expected).with("count", list.count));
         }
         Ok(Some(list.items))
     }
@@ -552,7 +552,7 @@ impl Fields<'_> {
 
         let names = || self.fields.iter().map(|(name, _)| &**name);
         if self.fields.len() <= COMPARED_PAIRWISE_MAX {
-            let is_repeated = |&(index, name): &_| names().take(index).any(|it| it == name);
+            let is_repeated = |&(index, name): &_| names().take(index).any(|text| text == name);
             return names().enumerate().filter(is_repeated).map(|(_, name)| name).min();
         }
 
@@ -571,7 +571,7 @@ pub(super) struct RawList<'body> {
 
 impl<'body> RawList<'body> {
     /// `None` if the value isn't a list.
-    pub(super) fn of(raw: &'body RawValue) -> Option<Self> {
+    pub(super) fn from_raw(raw: &'body RawValue) -> Option<Self> {
         if !raw.get().starts_with('[') {
             return None;
         }

@@ -121,13 +121,13 @@ impl JsonSchema for ErrorGroupId {
 }
 
 impl JobFilter {
-    pub(super) fn of_fields(fields: &mut Fields<'_>) -> Result<Self, ApiError> {
+    pub(super) fn from_fields(fields: &mut Fields<'_>) -> Result<Self, ApiError> {
         Ok(Self {
             queue: fields.name("queue", QueueName::parse)?,
             states: states(fields)?,
             work_type: fields.name("work_type", WorkType::parse)?,
             tags: fields.strings("tags", TAGS_MAX)?,
-            past: Past::of_fields(fields)?,
+            past: Past::from_fields(fields)?,
         })
     }
 }
@@ -140,8 +140,8 @@ fn states(fields: &mut Fields<'_>) -> Result<Vec<JobState>, ApiError> {
         One(JobState),
         Some(Vec<JobState>),
     }
-    let wanted = "the name of a state, such as \"failed\", or a list of them";
-    Ok(match fields.value("state", wanted)? {
+    let expected = "the name of a state, such as \"failed\", or a list of them";
+    Ok(match fields.value("state", expected)? {
         None => Vec::new(),
         Some(OneOrMany::One(state)) => vec![state],
         Some(OneOrMany::Some(states)) => states,
@@ -164,9 +164,9 @@ impl Past {
         let number = |number: Option<u64>| number.map(|number| number.to_string());
         let [added_before, added_since, ended_since, ended_before, unchanged_since] = Self::NUMBERS;
         [
-            ("archived", self.archived.map(|it| it.to_string())),
+            ("archived", self.archived.map(|archived| archived.to_string())),
             ("share", self.share.as_ref().map(ToString::to_string)),
-            ("paused", self.paused.map(|it| it.to_string())),
+            ("paused", self.paused.map(|paused| paused.to_string())),
             ("waiting_for", self.waiting_for.as_ref().map(ToString::to_string)),
             ("node_id", self.node_id.as_ref().map(ToString::to_string)),
             ("error", text(&self.error)),
@@ -182,7 +182,7 @@ impl Past {
         .filter_map(|(name, value)| Some((name, value?)))
     }
 
-    pub(super) fn of_fields(fields: &mut Fields<'_>) -> Result<Self, ApiError> {
+    pub(super) fn from_fields(fields: &mut Fields<'_>) -> Result<Self, ApiError> {
         let [added_before, added_since, ended_since, ended_before, unchanged_since] = Self::NUMBERS;
         Ok(Self {
             archived: fields.boolean_parameter("archived")?,
@@ -211,8 +211,8 @@ fn text(fields: &mut Fields<'_>, name: &str) -> Result<Option<String>, ApiError>
 }
 
 fn error_group(fields: &mut Fields<'_>) -> Result<Option<ErrorGroupId>, ApiError> {
-    let wanted = "an `id` from `GET /work/errors`";
-    let Some(text) = fields.value::<String>("error_group", wanted)? else { return Ok(None) };
+    let expected = "an `id` from `GET /work/errors`";
+    let Some(text) = fields.value::<String>("error_group", expected)? else { return Ok(None) };
     let group = ErrorGroupId::parse(&text);
-    group.map(Some).ok_or_else(|| ApiError::invalid("error_group", format!("must be {wanted}")))
+    group.map(Some).ok_or_else(|| ApiError::invalid("error_group", format!("must be {expected}")))
 }

@@ -24,7 +24,7 @@ pub fn bodies(bytes: &[u8]) {
     sent_again(bytes, AnnounceRequest::parse);
     sent_again(bytes, AndClaim::<CompleteRequest>::parse);
     sent_again(bytes, AndClaim::<FailRequest>::parse);
-    sent_again(bytes, BulkAmong::parse);
+    sent_again(bytes, BulkSelection::parse);
     sent_again(bytes, CancelRequest::parse);
     sent_again(bytes, ChangeRequest::parse);
     sent_again(bytes, ConfigChange::parse);
@@ -68,8 +68,8 @@ pub fn bodies(bytes: &[u8]) {
     _ = UsageQuery::parse(Some(text));
     _ = AuditQuery::parse(Some(text));
     _ = GetScheduleQuery::parse(Some(text));
-    if let Some(token) = AccessToken::of_cluster(text) {
-        assert_eq!(AccessToken::of_cluster(&token.credentials()), Some(token));
+    if let Some(token) = AccessToken::from_cluster(text) {
+        assert_eq!(AccessToken::from_cluster(&token.credentials()), Some(token));
     }
 }
 

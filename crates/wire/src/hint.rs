@@ -15,7 +15,7 @@ use schemars::JsonSchema;
 
 use super::{
     ApiError,
-    job_fields::{Allowed, JOB_FIELDS, JobField, Wanted},
+    job_fields::{Allowed, ExpectedValue, JOB_FIELDS, JobField},
 };
 
 /// The most mistakes in the hint of one job.
@@ -52,7 +52,7 @@ const CRON: [(&str, u32); 6] =
     [("second", 60), ("minute", 60), ("hour", 24), ("day", 31), ("month", 12), ("weekday", 7)];
 
 /// A hint for a `cron` expression that probably means something else than its author thinks.
-pub fn of_cron(expression: &str) -> Option<String> {
+pub fn for_cron(expression: &str) -> Option<String> {
     let given: Vec<&str> = expression.split_whitespace().collect();
     let fields = match given.len() {
         5 => &CRON[1..],
@@ -89,7 +89,7 @@ pub fn of_cron(expression: &str) -> Option<String> {
 }
 
 /// A hint for a time zone that seems to name a region, but has no daylight saving time.
-pub fn of_time_zone(name: &str) -> Option<String> {
+pub fn for_time_zone(name: &str) -> Option<String> {
     let (hours, region) = match name.to_ascii_uppercase().as_str() {
         "EST" => (5, "America/New_York"),
         "MST" => (7, "America/Denver"),
@@ -124,7 +124,10 @@ pub(super) fn near_miss_without<T: JsonSchema + 'static>(
         let is_nearly = nearly(name);
         let joined =
             if name.len() <= NAME_BYTES_MAX { words(name).concat() } else { String::new() };
-        let ours = FOREIGN_NAMES.iter().find(|it| it.0.contains(&joined.as_str())).map(|it| it.1);
+        let ours = FOREIGN_NAMES
+            .iter()
+            .find(|entry| entry.0.contains(&joined.as_str()))
+            .map(|entry| entry.1);
         fields.iter().find(|known| is_nearly(known) || Some(**known) == ours)
     };
     if let Some(meant) = near.or_else(|| fields.iter().find(begins_alike)) {
@@ -166,7 +169,7 @@ fn nearly(name: &str) -> impl Fn(&str) -> bool {
         is_short
             && known != name
             && (SHORT_FOR.contains(&(joined.as_str(), known))
-                || joined.bytes().eq(known.bytes().filter(|letter| *letter != b'_'))
+                || joined.bytes().eq(known.bytes().filter(|byte| *byte != b'_'))
                 || has_another_unit(&joined, known)
                 || are_misspelt(&words, known))
     }
@@ -176,13 +179,13 @@ fn nearly(name: &str) -> impl Fn(&str) -> bool {
 fn words(name: &str) -> Vec<String> {
     let mut words = vec![String::new()];
     let mut was_small = false;
-    for letter in name.chars() {
-        if !letter.is_alphanumeric() || (was_small && letter.is_uppercase()) {
+    for character in name.chars() {
+        if !character.is_alphanumeric() || (was_small && character.is_uppercase()) {
             words.push(String::new());
         }
-        was_small = letter.is_lowercase();
-        if let Some(word) = words.last_mut().filter(|_| letter.is_alphanumeric()) {
-            word.extend(letter.to_lowercase());
+        was_small = character.is_lowercase();
+        if let Some(word) = words.last_mut().filter(|_| character.is_alphanumeric()) {
+            word.extend(character.to_lowercase());
         }
     }
     words.retain(|word| !word.is_empty());
@@ -198,7 +201,7 @@ fn has_another_unit(joined: &str, known: &str) -> bool {
 }
 
 fn are_misspelt(words: &[String], known: &str) -> bool {
-    let count = 1 + known.bytes().filter(|letter| *letter == b'_').count();
+    let count = 1 + known.bytes().filter(|byte| *byte == b'_').count();
     let are_near = |(word, known): (&String, &str)| word == known || is_misspelt(word, known);
     words.len() == count && words.iter().zip(known.split('_')).all(are_near)
 }
@@ -212,7 +215,7 @@ fn is_misspelt(word: &str, known: &str) -> bool {
     }
     // Every field of every short add comes here, and the distance is costly.
     let has_same_start = word.as_bytes()[0] == known.as_bytes()[0];
-    if !has_same_start && !word.bytes().all(|letter| known.as_bytes().contains(&letter)) {
+    if !has_same_start && !word.bytes().all(|byte| known.as_bytes().contains(&byte)) {
         return false;
     }
 
@@ -229,23 +232,23 @@ fn is_misspelt(word: &str, known: &str) -> bool {
 
 fn has_same_letters(one: &str, other: &str) -> bool {
     let sorted = |word: &str| {
-        let mut letters = word.as_bytes().to_vec();
-        letters.sort_unstable();
-        letters
+        let mut characters = word.as_bytes().to_vec();
+        characters.sort_unstable();
+        characters
     };
     sorted(one) == sorted(other)
 }
 
 /// Hints for a job in the short form. `names` are all fields of the request, and `rest` are those that became the
 /// payload, with their values.
-pub(super) fn of_short_form<'job>(
+pub(super) fn for_short_form<'job>(
     names: &[&str],
     rest: impl Iterator<Item = (&'job str, &'job str)>,
 ) -> Vec<String> {
     let slips = rest.take(FIELDS_MAX).filter_map(|(name, value)| {
         if let Some(field) = JobField::named(name) {
             // Skips `private`, which is common in payloads.
-            let is_meant = field.wanted != Wanted::Anything && field.wanted.fits(value);
+            let is_meant = field.wanted != ExpectedValue::Anything && field.wanted.fits(value);
             return (is_meant && field.allowed != Allowed::Always).then(|| field.hint());
         }
         let known = match CLIENT_NAMES.iter().find(|(client_name, _)| *client_name == name) {
@@ -270,7 +273,7 @@ const YEAR_2100_S: u64 = 4_102_444_800;
 const DAY_MS: u64 = 24 * 3_600_000;
 
 /// A hint for a `run_at_ms` that is probably wrong. Small numbers mean "at once", and far future means "never".
-pub(super) fn of_run_at(run_at_ms: u64) -> Option<String> {
+pub(super) fn for_run_at(run_at_ms: u64) -> Option<String> {
     let odd = match run_at_ms {
         0..1000 => return None,
         1000..YEAR_2001_S => {
@@ -292,7 +295,7 @@ pub(super) fn of_run_at(run_at_ms: u64) -> Option<String> {
 
 /// A hint for a duration that is probably a time between 2026 and 2036, in ms since 1970. Excludes whole days, because
 /// people write long durations like that.
-pub(super) fn of_duration(field: &str, ms: u64) -> Option<String> {
+pub(super) fn for_duration(field: &str, ms: u64) -> Option<String> {
     let is_instant =
         (56 * 365 * DAY_MS..67 * 365 * DAY_MS).contains(&ms) && !ms.is_multiple_of(DAY_MS);
     is_instant.then(|| {

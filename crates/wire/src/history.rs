@@ -37,7 +37,7 @@ impl HistoryQuery {
     /// Reads the query.
     pub fn parse(query: Option<&str>) -> Result<Self, ApiError> {
         let parameters = query::parameters(query.unwrap_or_default(), KINDS)?;
-        let mut fields = Fields::of_parameters(&parameters)?;
+        let mut fields = Fields::from_parameters(&parameters)?;
         let limit = fields.integer("limit", 1..=LIMIT_MAX)?.unwrap_or(LIMIT_DEFAULT);
         let read = Self {
             states: states(&mut fields)?,
@@ -49,12 +49,12 @@ impl HistoryQuery {
 }
 
 fn states(fields: &mut Fields<'_>) -> Result<Vec<JobState>, ApiError> {
-    let wanted = "one or more of completed, failed, cancelled, expired";
-    let states = fields.value::<Vec<JobState>>("status", wanted)?.unwrap_or_default();
+    let expected = "one or more of completed, failed, cancelled, expired";
+    let states = fields.value::<Vec<JobState>>("status", expected)?.unwrap_or_default();
     if states.iter().all(|state| state.is_terminal()) {
         Ok(states)
     } else {
-        Err(ApiError::invalid("status", format!("must be {wanted}")))
+        Err(ApiError::invalid("status", format!("must be {expected}")))
     }
 }
 

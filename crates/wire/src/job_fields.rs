@@ -4,31 +4,31 @@ use Allowed::{Always, BesidePayload, JsonBesidePayload};
 
 /// All fields of a job. A test compares them with the schema.
 pub const JOB_FIELDS: &[JobField] = &[
-    field("payload", Wanted::Anything, Always),
-    field("config", Wanted::Anything, Always),
-    field("work_id", Wanted::Text, Always),
-    field("queue", Wanted::Text, Always),
-    field("work_type", Wanted::Text, Always),
-    field("priority", Wanted::Number, Always),
-    field("delay_ms", Wanted::Number, Always),
-    field("run_at_ms", Wanted::Number, Always),
-    field("lease_ms", Wanted::Number, Always),
-    field("timeout_seconds", Wanted::Number, Always),
-    field("max_attempts", Wanted::Number, Always),
-    field("backoff", Wanted::Object, Always),
-    field("expires_in_ms", Wanted::Number, Always),
-    field("depends_on", Wanted::Names, Always),
-    field("on_dependency_failure", Wanted::Text, Always),
-    field("group", Wanted::Text, Always),
-    field("tags", Wanted::Object, Always),
-    field("needs", Wanted::Object, JsonBesidePayload),
-    field("depends_min", Wanted::Number, JsonBesidePayload),
-    field("run_max_ms", Wanted::Number, JsonBesidePayload),
-    field("share", Wanted::Text, BesidePayload),
-    field("cost", Wanted::Number, JsonBesidePayload),
-    field("private", Wanted::Anything, JsonBesidePayload),
-    field("unique", Wanted::Text, BesidePayload),
-    field("on_duplicate", Wanted::Text, BesidePayload),
+    field("payload", ExpectedValue::Anything, Always),
+    field("config", ExpectedValue::Anything, Always),
+    field("work_id", ExpectedValue::Text, Always),
+    field("queue", ExpectedValue::Text, Always),
+    field("work_type", ExpectedValue::Text, Always),
+    field("priority", ExpectedValue::Number, Always),
+    field("delay_ms", ExpectedValue::Number, Always),
+    field("run_at_ms", ExpectedValue::Number, Always),
+    field("lease_ms", ExpectedValue::Number, Always),
+    field("timeout_seconds", ExpectedValue::Number, Always),
+    field("max_attempts", ExpectedValue::Number, Always),
+    field("backoff", ExpectedValue::Object, Always),
+    field("expires_in_ms", ExpectedValue::Number, Always),
+    field("depends_on", ExpectedValue::Names, Always),
+    field("on_dependency_failure", ExpectedValue::Text, Always),
+    field("group", ExpectedValue::Text, Always),
+    field("tags", ExpectedValue::Object, Always),
+    field("needs", ExpectedValue::Object, JsonBesidePayload),
+    field("depends_min", ExpectedValue::Number, JsonBesidePayload),
+    field("run_max_ms", ExpectedValue::Number, JsonBesidePayload),
+    field("share", ExpectedValue::Text, BesidePayload),
+    field("cost", ExpectedValue::Number, JsonBesidePayload),
+    field("private", ExpectedValue::Anything, JsonBesidePayload),
+    field("unique", ExpectedValue::Text, BesidePayload),
+    field("on_duplicate", ExpectedValue::Text, BesidePayload),
 ];
 
 /// A field of a new job.
@@ -37,7 +37,7 @@ pub struct JobField {
     /// Its name in a request.
     pub name: &'static str,
     /// The kind of its value.
-    pub wanted: Wanted,
+    pub wanted: ExpectedValue,
     /// Where it counts as a field, and not as a part of the payload.
     pub allowed: Allowed,
 }
@@ -55,7 +55,7 @@ pub enum Allowed {
 
 /// The kind of value that a field expects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Wanted {
+pub enum ExpectedValue {
     /// A number, or a text that begins with one: `"30s"`.
     Number,
     /// A text.
@@ -68,8 +68,8 @@ pub enum Wanted {
     Anything,
 }
 
-const fn field(name: &'static str, wanted: Wanted, allowed: Allowed) -> JobField {
-    JobField { name, wanted, allowed }
+const fn field(name: &'static str, expected: ExpectedValue, allowed: Allowed) -> JobField {
+    JobField { name, wanted: expected, allowed }
 }
 
 impl JobField {
@@ -87,7 +87,7 @@ impl JobField {
     }
 }
 
-impl Wanted {
+impl ExpectedValue {
     /// Whether this JSON looks like a value of this kind.
     pub(super) fn fits(self, json: &str) -> bool {
         let mut bytes = json.bytes();

@@ -170,7 +170,7 @@ impl Default for Backoff {
 }
 
 impl Backoff {
-    fn of_fields(mut fields: Fields<'_>) -> Result<Self, ApiError> {
+    fn from_fields(mut fields: Fields<'_>) -> Result<Self, ApiError> {
         let default = Self::default();
         let backoff = Self {
             initial_ms: fields
@@ -207,12 +207,12 @@ impl AddRequest {
     /// Reads a body. Without `payload` (or `config`), all unknown fields become the payload. With it, unknown fields
     /// are errors.
     pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
-        Self::of_fields(Fields::of_body(body)?)
+        Self::from_fields(Fields::from_body(body)?)
     }
 
-    pub(super) fn of_fields(mut fields: Fields<'_>) -> Result<Self, ApiError> {
+    pub(super) fn from_fields(mut fields: Fields<'_>) -> Result<Self, ApiError> {
         fields.alias("payload", "config")?;
-        let mut job = Self::of_named(&mut fields)?;
+        let mut job = Self::from_named(&mut fields)?;
         job.check_expiry(job.delay_ms.unwrap_or(0))?;
         let mut hints = job.hints_on_times();
         job.payload = if let Some(payload) = fields.raw("payload") {
@@ -229,7 +229,7 @@ impl AddRequest {
             fields.finish_of::<Self>()?;
             Some(payload.to_owned())
         } else {
-            hints.extend(hint::of_short_form(&fields.names_given(), fields.rest()));
+            hints.extend(hint::for_short_form(&fields.names_given(), fields.rest()));
             RawValue::from_string(fields.into_rest()).ok()
         };
         job.hint = (!hints.is_empty()).then(|| hints.join(" "));
@@ -241,7 +241,7 @@ impl AddRequest {
     }
 
     /// Reads all fields except the payload and those that require it.
-    fn of_named(fields: &mut Fields<'_>) -> Result<Self, ApiError> {
+    fn from_named(fields: &mut Fields<'_>) -> Result<Self, ApiError> {
         let narrow = "the range was checked";
         not_both(fields, "delay_ms", "run_at_ms")?;
         Ok(Self {
@@ -300,15 +300,17 @@ impl AddRequest {
     fn hints_on_times(&self) -> Vec<String> {
         let durations = [("delay_ms", self.delay_ms), ("expires_in_ms", self.expires_in_ms)];
         let durations =
-            durations.into_iter().filter_map(|(field, ms)| hint::of_duration(field, ms?));
-        self.run_at_ms.and_then(hint::of_run_at).into_iter().chain(durations).collect()
+            durations.into_iter().filter_map(|(field, ms)| hint::for_duration(field, ms?));
+        self.run_at_ms.and_then(hint::for_run_at).into_iter().chain(durations).collect()
     }
 }
 
 /// Takes `max_attempts`. A job whose age is its limit shows [`state::ATTEMPTS_UNLIMITED`], so an export may have that value.
 fn max_attempts(fields: &mut Fields<'_>) -> Result<Option<u64>, ApiError> {
     let name = "max_attempts";
-    if fields.rest().any(|(it, value)| it == name && value.parse() == Ok(state::ATTEMPTS_UNLIMITED))
+    if fields
+        .rest()
+        .any(|(text, value)| text == name && value.parse() == Ok(state::ATTEMPTS_UNLIMITED))
     {
         fields.raw(name);
     }
@@ -337,9 +339,9 @@ fn backoff(fields: &mut Fields<'_>) -> Result<Option<Backoff>, ApiError> {
     let Some(raw) = fields.raw("backoff").filter(|raw| raw.get() != "null") else {
         return Ok(None);
     };
-    let wanted = "must be an object with `initial_ms`, `factor`, `max_ms` and `jitter`";
-    let inner = Fields::of_raw(raw).map_err(|_| ApiError::invalid("backoff", wanted))?;
-    Backoff::of_fields(inner).map(Some).map_err(|error| {
+    let expected = "must be an object with `initial_ms`, `factor`, `max_ms` and `jitter`";
+    let inner = Fields::from_raw(raw).map_err(|_| ApiError::invalid("backoff", expected))?;
+    Backoff::from_fields(inner).map(Some).map_err(|error| {
         let field = error.details.get("field").and_then(serde_json::Value::as_str).unwrap_or("");
         let field = format!("backoff.{field}");
         error.with("field", field)
@@ -452,7 +454,7 @@ pub struct AddBatchRequest<Item = AddRequest> {
 impl AddBatchRequest<Result<AddRequest, ApiError>> {
     /// Reads a body. An invalid item rejects an atomic batch. In other batches, its error takes its place.
     pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
-        let Batch { items, mut fields } = Batch::of_body(body)?;
+        let Batch { items, mut fields } = Batch::from_body(body)?;
         let items = items.ok_or_else(|| missing("items", "a list of jobs to add"))?;
         let atomic = fields.value::<bool>("atomic", "true or false")?.unwrap_or(true);
         let request_id = fields.name("request_id", RequestId::parse)?;
@@ -474,7 +476,7 @@ impl AddBatchRequest<Result<AddRequest, ApiError>> {
 pub(super) fn add_item(
     (index, fields): (usize, Result<Fields<'_>, ApiError>),
 ) -> Result<AddRequest, ApiError> {
-    fields.and_then(AddRequest::of_fields).map_err(|error| error.at("items", index))
+    fields.and_then(AddRequest::from_fields).map_err(|error| error.at("items", index))
 }
 
 /// Takes the jobs of `then`. An invalid job rejects the call.
@@ -482,11 +484,11 @@ pub(super) fn then_items(fields: &mut Fields<'_>) -> Result<Vec<AddRequest>, Api
     let Some(raw) = fields.raw("then").filter(|raw| raw.get() != "null") else {
         return Ok(Vec::new());
     };
-    let wanted = format_args!("must be a list of at most {} jobs", super::BATCH_ITEMS_MAX);
-    let list = RawList::of(raw).filter(|list| list.count <= super::BATCH_ITEMS_MAX);
-    let list = list.ok_or_else(|| ApiError::invalid("then", wanted))?;
+    let expected = format_args!("must be a list of at most {} jobs", super::BATCH_ITEMS_MAX);
+    let list = RawList::from_raw(raw).filter(|list| list.count <= super::BATCH_ITEMS_MAX);
+    let list = list.ok_or_else(|| ApiError::invalid("then", expected))?;
     let jobs = list.items.into_iter().enumerate().map(|(index, raw)| {
-        let job = Fields::of_raw(raw).and_then(AddRequest::of_fields);
+        let job = Fields::from_raw(raw).and_then(AddRequest::from_fields);
         job.map_err(|error| error.at("then", index))
     });
     let jobs: Vec<AddRequest> = jobs.collect::<Result<_, _>>()?;
@@ -561,7 +563,7 @@ pub struct CancelRequest {
 impl CancelRequest {
     /// Reads a body.
     pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
-        let mut fields = Fields::of_body(body)?;
+        let mut fields = Fields::from_body(body)?;
         let work_id = work_id(&mut fields)?;
         fields.finish_of::<Self>().map(|()| Self { work_id })
     }

@@ -67,7 +67,7 @@ pub use duration::{for_people, parse_duration_ms};
 pub use error::*;
 pub use events::*;
 pub use filter::*;
-pub use hint::{of_cron as hint_of_cron, of_time_zone as hint_of_time_zone};
+pub use hint::{for_cron as hint_of_cron, for_time_zone as hint_of_time_zone};
 pub use history::*;
 pub use jobs::*;
 pub use json::to_json;

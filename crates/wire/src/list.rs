@@ -61,18 +61,18 @@ impl ListQuery {
     /// Reads the query of a list.
     pub fn parse(query: Option<&str>) -> Result<Self, ApiError> {
         let parameters = query::parameters(query.unwrap_or_default(), KINDS)?;
-        let mut fields = Fields::of_parameters(&parameters)?;
-        let read = Self::of_fields(&mut fields)?;
+        let mut fields = Fields::from_parameters(&parameters)?;
+        let read = Self::from_fields(&mut fields)?;
         fields.finish_of::<Self>().map(|()| read)
     }
 
-    fn of_fields(fields: &mut Fields<'_>) -> Result<Self, ApiError> {
+    fn from_fields(fields: &mut Fields<'_>) -> Result<Self, ApiError> {
         Ok(Self {
             queue: fields.name("queue", QueueName::parse)?,
             states: states(fields)?,
             work_type: fields.name("work_type", WorkType::parse)?,
             tags: tags(fields)?,
-            past: Past::of_fields(fields)?,
+            past: Past::from_fields(fields)?,
             limit: limit(fields)?.unwrap_or(LIST_LIMIT_DEFAULT),
             after: cursor(fields)?,
             freshness: freshness(fields)?,
@@ -143,8 +143,8 @@ impl PageQuery {
     /// Reads the query.
     pub fn parse(query: Option<&str>) -> Result<Self, ApiError> {
         let parameters = query::parameters(query.unwrap_or_default(), KINDS)?;
-        let mut fields = Fields::of_parameters(&parameters)?;
-        let list = ListQuery::of_fields(&mut fields)?;
+        let mut fields = Fields::from_parameters(&parameters)?;
+        let list = ListQuery::from_fields(&mut fields)?;
         let preview = query::flag(&mut fields, "preview")?;
         let form = ListForm {
             order: fields.value("order", "`oldest` or `newest`")?.unwrap_or_default(),
@@ -183,8 +183,8 @@ impl CountQuery {
     /// Reads the query.
     pub fn parse(query: Option<&str>) -> Result<Self, ApiError> {
         let parameters = query::parameters(query.unwrap_or_default(), KINDS)?;
-        let mut fields = Fields::of_parameters(&parameters)?;
-        let list = ListQuery::of_fields(&mut fields)?;
+        let mut fields = Fields::from_parameters(&parameters)?;
+        let list = ListQuery::from_fields(&mut fields)?;
         let by = fields.value("by", "`state`")?;
         let retrying = fields.boolean_parameter("retrying")?;
         fields.finish_of::<Self>().map(|()| Self { list, by, retrying })
@@ -192,14 +192,14 @@ impl CountQuery {
 }
 
 fn states(fields: &mut Fields<'_>) -> Result<Vec<JobState>, ApiError> {
-    let wanted = "names of states, such as \"pending\" or \"pending,running\"";
-    Ok(fields.value("state", wanted)?.unwrap_or_default())
+    let expected = "names of states, such as \"pending\" or \"pending,running\"";
+    Ok(fields.value("state", expected)?.unwrap_or_default())
 }
 
 fn tags(fields: &mut Fields<'_>) -> Result<Vec<(String, String)>, ApiError> {
-    let wanted = "`key:value`, at most 16 times";
-    let invalid = || ApiError::invalid("tag", format!("must be {wanted}"));
-    let tags: Vec<String> = fields.value("tag", wanted)?.unwrap_or_default();
+    let expected = "`key:value`, at most 16 times";
+    let invalid = || ApiError::invalid("tag", format!("must be {expected}"));
+    let tags: Vec<String> = fields.value("tag", expected)?.unwrap_or_default();
     if tags.len() > TAGS_MAX {
         return Err(invalid());
     }
@@ -208,9 +208,9 @@ fn tags(fields: &mut Fields<'_>) -> Result<Vec<(String, String)>, ApiError> {
 }
 
 fn cursor(fields: &mut Fields<'_>) -> Result<Option<Cursor>, ApiError> {
-    let wanted = "the `next` of an earlier page";
-    let Some(text) = fields.value::<String>("after", wanted)? else { return Ok(None) };
-    let invalid = || ApiError::invalid("after", format!("must be {wanted}"));
+    let expected = "the `next` of an earlier page";
+    let Some(text) = fields.value::<String>("after", expected)? else { return Ok(None) };
+    let invalid = || ApiError::invalid("after", format!("must be {expected}"));
     Cursor::parse(&text).map(Some).ok_or_else(invalid)
 }
 

@@ -49,7 +49,7 @@ impl WriteLogsRequest {
             finish::<Self>(fields)?;
             let items = items.ok_or_else(|| missing("items", "a list of pieces of output"))?;
             let items = items.into_iter().enumerate().map(|(index, raw)| {
-                let item = Fields::of_raw(raw).and_then(LogItem::of_fields);
+                let item = Fields::from_raw(raw).and_then(LogItem::from_fields);
                 item.map_err(|problem| problem.at("items", index))
             });
             let items: Vec<LogItem> = items.collect::<Result<_, _>>()?;
@@ -62,7 +62,7 @@ impl WriteLogsRequest {
 }
 
 impl LogItem {
-    fn of_fields(mut fields: Fields<'_>) -> Result<Self, ApiError> {
+    fn from_fields(mut fields: Fields<'_>) -> Result<Self, ApiError> {
         let (work_id, token) = (work_id(&mut fields)?, fields.token()?);
         let (offset, text) = (fields.integer("offset", 0..=OFFSET_MAX)?, fields.text("text"));
         let last = fields.value("last", "true or false")?.unwrap_or(false);
@@ -126,7 +126,7 @@ impl LogsQuery {
             ..query::NonStringParameters::default()
         };
         let parameters = query::parameters(query.unwrap_or_default(), kinds)?;
-        let mut fields = Fields::of_parameters(&parameters)?;
+        let mut fields = Fields::from_parameters(&parameters)?;
         let token = fields.has("token").then(|| fields.token()).transpose()?;
         let offset = fields.integer("offset", 0..=2 * OFFSET_MAX - 1)?;
         let tail_bytes = fields.integer("tail_bytes", 0..=2 * OFFSET_MAX - 1)?;

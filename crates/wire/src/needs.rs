@@ -65,10 +65,10 @@ fn entries<T: DeserializeOwned>(
     name: &str,
     of: &str,
 ) -> Result<BTreeMap<String, T>, ApiError> {
-    let wanted = format_args!("an object of at most {TAGS_MAX} {of}, such as {{\"cores\": 4}}");
-    let entries = fields.value::<BTreeMap<String, T>>(name, wanted)?.unwrap_or_default();
+    let expected = format_args!("an object of at most {TAGS_MAX} {of}, such as {{\"cores\": 4}}");
+    let entries = fields.value::<BTreeMap<String, T>>(name, expected)?.unwrap_or_default();
     if entries.len() > TAGS_MAX {
-        return Err(ApiError::invalid(name, format!("must be {wanted}")));
+        return Err(ApiError::invalid(name, format!("must be {expected}")));
     }
     Ok(entries)
 }

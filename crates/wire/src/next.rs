@@ -35,14 +35,14 @@ impl<Request> AndClaim<Request> {
 impl AndClaim<CompleteRequest> {
     /// Reads the body of `complete`.
     pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
-        Self::read(body, CompleteRequest::of_fields)
+        Self::read(body, CompleteRequest::from_fields)
     }
 }
 
 impl AndClaim<FailRequest> {
     /// Reads the body of `fail`.
     pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
-        Self::read(body, FailRequest::of_fields)
+        Self::read(body, FailRequest::from_fields)
     }
 }
 
@@ -51,7 +51,7 @@ impl AndClaim<CompleteBatchRequest<Result<CompleteRequest, ApiError>>> {
     pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
         batch_report(body, |mut batch| {
             let next = next(&mut batch.fields, ClaimKind::Batch)?;
-            Ok(Self { request: CompleteBatchRequest::of_batch(batch)?, next })
+            Ok(Self { request: CompleteBatchRequest::from_batch(batch)?, next })
         })
     }
 }
@@ -64,7 +64,7 @@ fn next(fields: &mut Fields<'_>, kind: ClaimKind) -> Result<Option<Box<ClaimRequ
     }
     let inside = |error: ApiError| error.inside("next");
     let next =
-        ClaimRequest::of_fields(kind, Fields::of_raw(raw).map_err(inside)?).map_err(inside)?;
+        ClaimRequest::from_fields(kind, Fields::from_raw(raw).map_err(inside)?).map_err(inside)?;
     if next.wait_ms.is_some_and(|wait_ms| wait_ms > 0) {
         let reason =
             "must be 0, because the answer never waits. Claim with `wait_ms` when `next` is null";

@@ -161,8 +161,8 @@ where
     fn visit_map<M: MapAccess<'de>>(self, map: M) -> Result<Self::Value, M::Error> {
         let mut next = Jobs::default();
         let object = MapAccessDeserializer::new(WithoutNext { next: &mut next, map });
-        let answer = Answer::deserialize(object)?;
-        Ok(AndNext { answer, next })
+        let response = Answer::deserialize(object)?;
+        Ok(AndNext { answer: response, next })
     }
 }
 
@@ -226,7 +226,8 @@ mod tests {
         let Value::Object(fields) = to_value(&error).unwrap() else { panic!("it is an object") };
         assert_eq!(fields.len(), ERROR_FIELDS.len());
 
-        let mut fields: Vec<_> = fields.iter().map(|(key, it)| format!("{key:?}:{it}")).collect();
+        let mut fields: Vec<_> =
+            fields.iter().map(|(key, field)| format!("{key:?}:{field}")).collect();
         for _ in 0..fields.len() {
             fields.rotate_left(1);
             let item: Item<AddedItem> = from_str(&format!("{{{}}}", fields.join(","))).unwrap();
@@ -240,7 +241,7 @@ mod tests {
 
     #[test]
     fn next_may_be_anywhere_or_absent() {
-        let answer = r#""status":"completed","work_id":"z","duplicate":false,"rev":3"#;
+        let response = r#""status":"completed","work_id":"z","duplicate":false,"rev":3"#;
         let next = format!(r#""next":{}"#, granted());
         let read = |fields: String| {
             let both: AndNext<SettleResponse, Option<Work>> =
@@ -249,8 +250,8 @@ mod tests {
             to_value(both.next).unwrap()
         };
 
-        assert_eq!(read(format!("{next},{answer}")), granted());
-        assert_eq!(read(format!("{answer},{next}")), granted());
-        assert_eq!(read(answer.to_owned()), Value::Null);
+        assert_eq!(read(format!("{next},{response}")), granted());
+        assert_eq!(read(format!("{response},{next}")), granted());
+        assert_eq!(read(response.to_owned()), Value::Null);
     }
 }

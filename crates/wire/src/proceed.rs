@@ -81,10 +81,10 @@ impl ProceedRequest {
 
     /// Reads a body.
     pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
-        report(body, Self::of_fields)
+        report(body, Self::from_fields)
     }
 
-    fn of_fields(mut fields: Fields<'_>) -> Result<Self, ApiError> {
+    fn from_fields(mut fields: Fields<'_>) -> Result<Self, ApiError> {
         let save = fields.raw("save").filter(|raw| raw.get() != "null");
         let max_attempts = fields.integer("max_attempts", 1..=u64::MAX)?;
         let request = Self {
@@ -97,7 +97,10 @@ impl ProceedRequest {
             changed: fields.names("changed", StepName::parse)?,
             caught_up: flag(&mut fields, "caught_up")?,
             keep_lease: flag(&mut fields, "keep_lease")?,
-            save: save.map(StepValue::of_raw).transpose().map_err(|error| error.inside("save"))?,
+            save: save
+                .map(StepValue::from_raw)
+                .transpose()
+                .map_err(|error| error.inside("save"))?,
         };
         finish::<Self>(fields)?;
         request.checked()
@@ -138,8 +141,8 @@ fn called(fields: &mut Fields<'_>) -> Result<Option<Vec<(OutcomeKind, StepName)>
 }
 
 impl StepValue {
-    fn of_raw(raw: &RawValue) -> Result<Self, ApiError> {
-        let mut fields = Fields::of_raw(raw)?;
+    fn from_raw(raw: &RawValue) -> Result<Self, ApiError> {
+        let mut fields = Fields::from_raw(raw)?;
         let step = fields.name("step", StepName::parse)?;
         let value = fields.raw("value").map(ToOwned::to_owned);
         fields.finish_of::<Self>()?;

@@ -56,11 +56,11 @@ pub(super) fn parameters(query: &str, kinds: NonStringParameters) -> Result<Para
 
 /// Takes a parameter that is `true` or `false`. Absent means `false`.
 pub(super) fn flag(fields: &mut Fields<'_>, name: &str) -> Result<bool, ApiError> {
-    let wanted = "`true` or `false`";
-    match fields.value::<String>(name, wanted)?.as_deref() {
+    let expected = "`true` or `false`";
+    match fields.value::<String>(name, expected)?.as_deref() {
         Some("true") => Ok(true),
         None | Some("false") => Ok(false),
-        Some(_) => Err(ApiError::invalid(name, format!("must be {wanted}"))),
+        Some(_) => Err(ApiError::invalid(name, format!("must be {expected}"))),
     }
 }
 

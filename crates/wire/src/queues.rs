@@ -100,7 +100,7 @@ pub struct SetQueueRequest {
 impl SetQueueRequest {
     /// Reads a body. An empty body creates the queue if needed, and changes nothing else.
     pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
-        let mut fields = Fields::of_optional_body(body)?;
+        let mut fields = Fields::from_optional_body(body)?;
         let lease = |fields: &mut Fields<'_>| fields.duration_ms("default_lease_ms", LEASE_MS);
         let request = Self {
             paused: fields.patch("paused", |fields| fields.value("paused", "true or false"))?,
@@ -184,7 +184,7 @@ pub struct OperationRequest {
 impl OperationRequest {
     /// Reads a body, which may be empty.
     pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
-        let mut fields = Fields::of_optional_body(body)?;
+        let mut fields = Fields::from_optional_body(body)?;
         let request_id = fields.request_id()?;
         fields.finish_of::<Self>().map(|()| Self { request_id })
     }
@@ -208,7 +208,7 @@ pub struct PauseQueueRequest {
 impl PauseQueueRequest {
     /// Reads a body, which may be empty. A result with `share` has `for_ms`.
     pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
-        let mut fields = Fields::of_optional_body(body)?;
+        let mut fields = Fields::from_optional_body(body)?;
         let request = Self {
             share: fields.name("share", ShareName::parse)?,
             for_ms: fields.duration_ms("for_ms", 1..=PAUSE_BY_OPERATOR_MS_MAX)?,
@@ -236,7 +236,7 @@ pub struct ResumeQueueRequest {
 impl ResumeQueueRequest {
     /// Reads a body, which may be empty.
     pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
-        let mut fields = Fields::of_optional_body(body)?;
+        let mut fields = Fields::from_optional_body(body)?;
         let request = Self {
             share: fields.name("share", ShareName::parse)?,
             request_id: fields.request_id()?,
@@ -268,12 +268,12 @@ impl<Name> NamesQuery<Name> {
     ) -> Result<Self, ApiError> {
         let kinds = NonStringParameters { numbers: &["limit"], ..NonStringParameters::default() };
         let parameters = query::parameters(query.unwrap_or_default(), kinds)?;
-        let mut fields = Fields::of_parameters(&parameters)?;
-        let read = Self::of_fields(&mut fields, name)?;
+        let mut fields = Fields::from_parameters(&parameters)?;
+        let read = Self::from_fields(&mut fields, name)?;
         fields.finish_of::<NamesQuery<QueueName>>().map(|()| read)
     }
 
-    pub(super) fn of_fields(
+    pub(super) fn from_fields(
         fields: &mut Fields<'_>,
         name: fn(&str) -> Result<Name, state::InvalidName>,
     ) -> Result<Self, ApiError> {

@@ -46,7 +46,7 @@ impl Freshness {
     pub fn parse(query: Option<&str>) -> Result<Self, ApiError> {
         let parameters =
             query::parameters(query.unwrap_or_default(), query::NonStringParameters::default())?;
-        let mut fields = Fields::of_parameters(&parameters)?;
+        let mut fields = Fields::from_parameters(&parameters)?;
         let freshness = freshness(&mut fields)?;
         fields.finish().map(|()| freshness)
     }
@@ -64,12 +64,12 @@ impl ReadQuery {
     /// Reads the query of a `get`.
     pub fn parse(query: Option<&str>) -> Result<Self, ApiError> {
         let parameters = query::parameters(query.unwrap_or_default(), KINDS)?;
-        let mut fields = Fields::of_parameters(&parameters)?;
-        let read = Self::of_fields(&mut fields)?;
+        let mut fields = Fields::from_parameters(&parameters)?;
+        let read = Self::from_fields(&mut fields)?;
         fields.finish_of::<Self>().map(|()| read)
     }
 
-    fn of_fields(fields: &mut Fields<'_>) -> Result<Self, ApiError> {
+    fn from_fields(fields: &mut Fields<'_>) -> Result<Self, ApiError> {
         let wait_ms = fields.duration_ms("wait_ms", 0..=WAIT_MS_MAX)?;
         Ok(Self { wait_ms, freshness: freshness(fields)? })
     }
@@ -95,8 +95,8 @@ impl GetQuery {
     /// Reads the query.
     pub fn parse(query: Option<&str>) -> Result<Self, ApiError> {
         let parameters = query::parameters(query.unwrap_or_default(), KINDS)?;
-        let mut fields = Fields::of_parameters(&parameters)?;
-        let read = ReadQuery::of_fields(&mut fields)?;
+        let mut fields = Fields::from_parameters(&parameters)?;
+        let read = ReadQuery::from_fields(&mut fields)?;
         let related = query::flag(&mut fields, "related")?;
         let after = fields.value("after", "the `cursor` of a response, or `none`")?;
         let omit_payload = query::flag(&mut fields, "omit_payload")?;
@@ -126,7 +126,7 @@ impl BackupQuery {
     pub fn parse(query: Option<&str>) -> Result<Self, ApiError> {
         let parameters =
             query::parameters(query.unwrap_or_default(), query::NonStringParameters::default())?;
-        let mut fields = Fields::of_parameters(&parameters)?;
+        let mut fields = Fields::from_parameters(&parameters)?;
         let freshness = freshness(&mut fields)?;
         let skip_damaged = query::flag(&mut fields, "skip_damaged")?;
         let confirm = query::flag(&mut fields, "confirm")?;
@@ -135,11 +135,11 @@ impl BackupQuery {
 }
 
 pub(super) fn freshness(fields: &mut Fields<'_>) -> Result<Freshness, ApiError> {
-    let wanted = "\"linearizable\" or \"stale\"";
-    match fields.value::<String>("consistency", wanted)?.as_deref() {
+    let expected = "\"linearizable\" or \"stale\"";
+    match fields.value::<String>("consistency", expected)?.as_deref() {
         None | Some("linearizable") => Ok(Freshness::Linearizable),
         Some("stale") => Ok(Freshness::Stale),
-        Some(_) => Err(ApiError::invalid("consistency", format!("must be {wanted}"))),
+        Some(_) => Err(ApiError::invalid("consistency", format!("must be {expected}"))),
     }
 }
 

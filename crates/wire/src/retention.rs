@@ -26,7 +26,7 @@ pub struct SetRetentionRequest {
 impl SetRetentionRequest {
     /// Reads a body.
     pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
-        let mut fields = Fields::of_body(body)?;
+        let mut fields = Fields::from_body(body)?;
         let retention_ms =
             fields.duration_ms("retention_ms", RETENTION_MS_MIN..=RETENTION_MS_MAX)?;
         let shorten_ids = fields.value("shorten_ids", "true or false")?.unwrap_or_default();

@@ -75,10 +75,10 @@ pub struct RetriedJobs {
 impl RetryRequest {
     /// Reads a body: `work_id`, or `queue` with `state` and `limit`.
     pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
-        let mut fields = Fields::of_body(body)?;
+        let mut fields = Fields::from_body(body)?;
         let has_only = fields.rest().any(|(name, value)| name == "only" && value != "null");
         let request = Self {
-            which: Retried::of_fields(&mut fields)?,
+            which: Retried::from_fields(&mut fields)?,
             ignore_dependencies: fields
                 .value("ignore_dependencies", "true or false")?
                 .unwrap_or(false),
@@ -91,7 +91,7 @@ impl RetryRequest {
         };
         let modes =
             [("fresh", request.fresh), ("from", request.from.is_some()), ("only", has_only)];
-        let mut modes = modes.into_iter().filter(|it| it.1).map(|it| it.0);
+        let mut modes = modes.into_iter().filter(|entry| entry.1).map(|entry| entry.0);
         match (modes.next(), modes.next()) {
             (Some(first), Some(second)) => {
                 let reason = format!("can't be combined with `{first}`; send one of them");
@@ -119,7 +119,7 @@ impl RetryRequest {
 }
 
 impl Retried {
-    fn of_fields(fields: &mut Fields<'_>) -> Result<Self, ApiError> {
+    fn from_fields(fields: &mut Fields<'_>) -> Result<Self, ApiError> {
         if let Some(work_id) = fields.name("work_id", JobId::parse)? {
             if let Some(field) = ["queue", "state", "limit"].iter().find(|name| fields.has(name)) {
                 let reason = "can't be combined with `work_id`; send one of them";

@@ -66,13 +66,14 @@ impl SaveRequest {
 
     /// Reads a body.
     pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
-        report(body, Self::of_fields)
+        report(body, Self::from_fields)
     }
 
-    fn of_fields(mut fields: Fields<'_>) -> Result<Self, ApiError> {
+    fn from_fields(mut fields: Fields<'_>) -> Result<Self, ApiError> {
         let workflow = flag(&mut fields, "workflow")?;
         let error = fields.raw("error").filter(|raw| raw.get() != "null");
-        let error = error.map(SavedError::of_raw).transpose().map_err(|it| it.inside("error"))?;
+        let error =
+            error.map(SavedError::from_raw).transpose().map_err(|error| error.inside("error"))?;
         if error.is_some() && !fields.has("value") {
             fields.insert("value", RawValue::NULL)?;
         }
@@ -199,7 +200,7 @@ impl WaitRequest {
 
     /// Reads a body.
     pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
-        let mut fields = Fields::of_body(body)?;
+        let mut fields = Fields::from_body(body)?;
         let has_topics = fields.rest().any(|(name, value)| name == "topics" && value != "null");
         let wait = Self {
             work_id: work_id(&mut fields)?,
@@ -276,7 +277,7 @@ impl SavedQuery {
             ..query::NonStringParameters::default()
         };
         let parameters = query::parameters(query.unwrap_or_default(), kinds)?;
-        let mut fields = Fields::of_parameters(&parameters)?;
+        let mut fields = Fields::from_parameters(&parameters)?;
         let workflow = fields.boolean_parameter("workflow")?.unwrap_or(false);
         let messages = fields.boolean_parameter("messages")?.unwrap_or(false);
         let token = fields.has("token").then(|| fields.token()).transpose()?;

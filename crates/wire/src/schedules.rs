@@ -87,7 +87,7 @@ pub struct SetScheduleRequest {
 impl SetScheduleRequest {
     /// Reads a body.
     pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
-        let mut fields = Fields::of_body(body)?;
+        let mut fields = Fields::from_body(body)?;
         not_both(&fields, "cron", "every_ms")?;
         let request = Self {
             cron: expression(&mut fields, "cron")?,
@@ -124,18 +124,18 @@ fn expression(fields: &mut Fields<'_>, name: &str) -> Result<Option<String>, Api
 
 fn job(fields: &mut Fields<'_>) -> Result<AddRequest, ApiError> {
     let Some(raw) = fields.raw("job").filter(|raw| raw.get() != "null") else {
-        return AddRequest::of_fields(Fields::none());
+        return AddRequest::from_fields(Fields::none());
     };
-    let inner = Fields::of_raw(raw).map_err(|_| ApiError::invalid("job", "must be an object"))?;
+    let inner = Fields::from_raw(raw).map_err(|_| ApiError::invalid("job", "must be an object"))?;
     // The short form isn't supported here, because a typo would affect every job.
     let has_payload = inner.has("payload") || inner.has("config");
     let whole = format!("{{\"payload\":{{}},{}", raw.get().trim_start_matches([' ', '\n', '{']));
     let inner = if has_payload || inner.names_given().is_empty() {
         inner
     } else {
-        Fields::of_body(whole.as_bytes())?
+        Fields::from_body(whole.as_bytes())?
     };
-    let job = AddRequest::of_fields(inner).map_err(|error| {
+    let job = AddRequest::from_fields(inner).map_err(|error| {
         let field = error.details.get("field").and_then(serde_json::Value::as_str).unwrap_or("");
         let field = format!("job.{field}");
         error.with("field", field)
@@ -177,12 +177,12 @@ impl ScheduleQuery {
     /// Reads a query that may only have `times`.
     pub fn parse(query: Option<&str>) -> Result<Self, ApiError> {
         let parameters = query::parameters(query.unwrap_or_default(), KINDS)?;
-        let mut fields = Fields::of_parameters(&parameters)?;
-        let read = Self::of_fields(&mut fields)?;
+        let mut fields = Fields::from_parameters(&parameters)?;
+        let read = Self::from_fields(&mut fields)?;
         fields.finish_of::<Self>().map(|()| read)
     }
 
-    fn of_fields(fields: &mut Fields<'_>) -> Result<Self, ApiError> {
+    fn from_fields(fields: &mut Fields<'_>) -> Result<Self, ApiError> {
         let times = fields.integer("times", 1..=TIMES_MAX)?.unwrap_or(1);
         Ok(Self { times: times.try_into().unwrap_or(1) })
     }
@@ -207,10 +207,10 @@ impl GetScheduleQuery {
     /// Reads the query.
     pub fn parse(query: Option<&str>) -> Result<Self, ApiError> {
         let parameters = query::parameters(query.unwrap_or_default(), KINDS)?;
-        let mut fields = Fields::of_parameters(&parameters)?;
-        let shown = ScheduleQuery::of_fields(&mut fields)?;
+        let mut fields = Fields::from_parameters(&parameters)?;
+        let query = ScheduleQuery::from_fields(&mut fields)?;
         let freshness = freshness(&mut fields)?;
-        fields.finish_of::<Self>().map(|()| Self { shown, freshness })
+        fields.finish_of::<Self>().map(|()| Self { shown: query, freshness })
     }
 }
 
@@ -231,10 +231,10 @@ impl SchedulesQuery {
     /// Reads the query.
     pub fn parse(query: Option<&str>) -> Result<Self, ApiError> {
         let parameters = query::parameters(query.unwrap_or_default(), KINDS)?;
-        let mut fields = Fields::of_parameters(&parameters)?;
-        let names = NamesQuery::of_fields(&mut fields, ScheduleName::parse)?;
-        let shown = ScheduleQuery::of_fields(&mut fields)?;
-        fields.finish_of::<Self>().map(|()| Self { names, shown })
+        let mut fields = Fields::from_parameters(&parameters)?;
+        let names = NamesQuery::from_fields(&mut fields, ScheduleName::parse)?;
+        let query = ScheduleQuery::from_fields(&mut fields)?;
+        fields.finish_of::<Self>().map(|()| Self { names, shown: query })
     }
 }
 

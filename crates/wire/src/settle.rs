@@ -28,7 +28,7 @@ pub(super) fn report<T>(
     body: &[u8],
     read: impl Fn(Fields<'_>) -> Result<T, ApiError>,
 ) -> Result<T, ApiError> {
-    text::of_report(body, is_malformed, |body| read(Fields::of_body(body)?))
+    text::report_text(body, is_malformed, |body| read(Fields::from_body(body)?))
 }
 
 /// Like [`report`], for a batch.
@@ -36,7 +36,7 @@ pub(super) fn batch_report<T>(
     body: &[u8],
     read: impl Fn(Batch<'_>) -> Result<T, ApiError>,
 ) -> Result<T, ApiError> {
-    text::of_report(body, is_malformed, |body| read(Batch::of_body(body)?))
+    text::report_text(body, is_malformed, |body| read(Batch::from_body(body)?))
 }
 
 fn is_malformed(problem: &ApiError) -> bool {
@@ -110,10 +110,10 @@ impl CompleteRequest {
 
     /// Reads a body.
     pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
-        report(body, Self::of_fields)
+        report(body, Self::from_fields)
     }
 
-    pub(super) fn of_fields(mut fields: Fields<'_>) -> Result<Self, ApiError> {
+    pub(super) fn from_fields(mut fields: Fields<'_>) -> Result<Self, ApiError> {
         not_both(&fields, "result", "result_omitted")?;
         let request = Self {
             work_id: work_id(&mut fields)?,
@@ -148,14 +148,14 @@ pub struct CompleteBatchRequest<Item = CompleteRequest> {
 impl CompleteBatchRequest<Result<CompleteRequest, ApiError>> {
     /// Reads a body. The error for an invalid item takes the item's place.
     pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
-        batch_report(body, Self::of_batch)
+        batch_report(body, Self::from_batch)
     }
 
-    pub(super) fn of_batch(Batch { items, fields }: Batch<'_>) -> Result<Self, ApiError> {
+    pub(super) fn from_batch(Batch { items, fields }: Batch<'_>) -> Result<Self, ApiError> {
         let items = items.ok_or_else(|| missing("items", "a list of jobs to complete"))?;
         finish::<Self>(fields)?;
         let items = items.into_iter().enumerate().map(|(index, item)| {
-            let item = item.into_fields().and_then(CompleteRequest::of_fields);
+            let item = item.into_fields().and_then(CompleteRequest::from_fields);
             item.map_err(|problem| problem.at("items", index))
         });
         Ok(Self { items: items.collect() })
@@ -235,10 +235,10 @@ impl FailRequest {
 
     /// Reads a body.
     pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
-        report(body, Self::of_fields)
+        report(body, Self::from_fields)
     }
 
-    pub(super) fn of_fields(mut fields: Fields<'_>) -> Result<Self, ApiError> {
+    pub(super) fn from_fields(mut fields: Fields<'_>) -> Result<Self, ApiError> {
         let request = Self {
             work_id: work_id(&mut fields)?,
             token: fields.token()?,
@@ -404,14 +404,14 @@ impl HeartbeatRequest {
             let Some(items) = fields.items("items")? else {
                 return Ok(Self {
                     node_id,
-                    items: vec![HeartbeatItem::of_fields(fields)?],
+                    items: vec![HeartbeatItem::from_fields(fields)?],
                     wait_ms,
                 });
             };
             fields.finish_of::<Self>()?;
             let items = items.into_iter().enumerate().map(|(index, raw)| {
-                let beat = Fields::of_raw(raw).and_then(HeartbeatItem::of_fields);
-                beat.map_err(|problem| problem.at("items", index))
+                let item = Fields::from_raw(raw).and_then(HeartbeatItem::from_fields);
+                item.map_err(|problem| problem.at("items", index))
             });
             Ok(Self { node_id, items: items.collect::<Result<_, _>>()?, wait_ms })
         })
@@ -419,14 +419,14 @@ impl HeartbeatRequest {
 }
 
 impl HeartbeatItem {
-    fn of_fields(mut fields: Fields<'_>) -> Result<Self, ApiError> {
-        let beat = Self {
+    fn from_fields(mut fields: Fields<'_>) -> Result<Self, ApiError> {
+        let item = Self {
             work_id: work_id(&mut fields)?,
             token: fields.token()?,
             lease_ms: fields.duration_ms("lease_ms", LEASE_MS)?,
             progress: json(&mut fields, "progress")?,
         };
-        finish::<Self>(fields).map(|()| beat)
+        finish::<Self>(fields).map(|()| item)
     }
 }
 

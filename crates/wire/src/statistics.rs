@@ -42,7 +42,7 @@ impl RatesQuery {
     /// Reads the query. The server checks whether it keeps these steps.
     pub fn parse(query: Option<&str>) -> Result<Self, ApiError> {
         let parameters = query::parameters(query.unwrap_or_default(), KINDS)?;
-        let mut fields = Fields::of_parameters(&parameters)?;
+        let mut fields = Fields::from_parameters(&parameters)?;
         let read = Self {
             steps: fields.integer("steps", 1..=STEPS_MAX)?.unwrap_or(60),
             step_ms: fields.duration_ms("step_ms", 1..=DAY_MS)?.unwrap_or(60_000),
@@ -201,7 +201,7 @@ impl UsageQuery {
     /// Reads the query. The server checks whether it keeps that many periods.
     pub fn parse(query: Option<&str>) -> Result<Self, ApiError> {
         let parameters = query::parameters(query.unwrap_or_default(), KINDS)?;
-        let mut fields = Fields::of_parameters(&parameters)?;
+        let mut fields = Fields::from_parameters(&parameters)?;
         let read = Self {
             by: fields.value("by", "`queue`, `type` or `share`")?.unwrap_or_default(),
             step: fields.value("step", "`hour` or `day`")?.unwrap_or_default(),

@@ -55,7 +55,7 @@ pub(super) fn cut(mut text: String, bytes_max: usize) -> String {
 /// Reads a worker's report. If the JSON is malformed, repairs its strings and tries again; if that fails too, returns
 /// the first error. Scripts paste logs into strings, with colours, cut characters and Windows paths. If such a report
 /// were rejected, the job would stay claimed, and its error would be lost.
-pub(super) fn of_report<T, E>(
+pub(super) fn report_text<T, E>(
     body: &[u8],
     is_malformed: impl FnOnce(&E) -> bool,
     read: impl Fn(&[u8]) -> Result<T, E>,
@@ -77,13 +77,13 @@ fn damaged_bytes(body: &[u8]) -> usize {
 fn repaired(json: &str) -> String {
     let mut repaired = String::with_capacity(json.len());
     let (mut is_in_string, mut at) = (false, 0);
-    while let Some(letter) = json[at..].chars().next() {
+    while let Some(character) = json[at..].chars().next() {
         let rest = &json[at..];
-        at += letter.len_utf8();
-        match letter {
+        at += character.len_utf8();
+        match character {
             '"' => {
                 is_in_string = !is_in_string;
-                repaired.push(letter);
+                repaired.push(character);
             }
             '\\' if is_in_string => {
                 let length = escape_length(rest.as_bytes());
@@ -91,9 +91,9 @@ fn repaired(json: &str) -> String {
                 at += length.saturating_sub(1);
             }
             '\0'..' ' if is_in_string => {
-                _ = write!(repaired, "\\u{:04x}", u32::from(letter));
+                _ = write!(repaired, "\\u{:04x}", u32::from(character));
             }
-            _ => repaired.push(letter),
+            _ => repaired.push(character),
         }
     }
     repaired

@@ -55,13 +55,13 @@ pub struct CreateTokenRequest {
 impl CreateTokenRequest {
     /// Reads a body.
     pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
-        let mut fields = Fields::of_body(body)?;
+        let mut fields = Fields::from_body(body)?;
         let name = fields.name("name", TokenName::parse)?;
-        let wanted =
+        let expected =
             "a list of `read`, `add`, `claim`, `manage`, `work`, `admin`, `backup` and `metrics`";
         let request = Self {
             name: name.ok_or_else(|| missing("name", "a name for the token"))?,
-            scopes: fields.value("scopes", wanted)?.unwrap_or_default(),
+            scopes: fields.value("scopes", expected)?.unwrap_or_default(),
             expires_in_ms: fields.duration_ms("expires_in_ms", EXPIRES_IN_MS)?,
             queues: fields
                 .value("queues", "a list of queues, such as [\"mail*\"]")?
@@ -128,7 +128,7 @@ pub struct CloseRequest {
 impl CloseRequest {
     /// Reads a body, which may be empty.
     pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
-        let mut fields = Fields::of_body(body)?;
+        let mut fields = Fields::from_body(body)?;
         let force = fields.value("force", "true or false")?.unwrap_or_default();
         let request = Self { force, request_id: fields.request_id()? };
         fields.finish_of::<Self>()?;
@@ -245,8 +245,8 @@ mod tests {
         for secret in ["0123456789abcdef", "q0_short", "q0_0123456789abcdef 0123456789abcdef"] {
             let body = format!(r#"{{"name":"a","scopes":["work"],"secret":"{secret}"}}"#);
             let error = CreateTokenRequest::parse(body.as_bytes()).unwrap_err();
-            let said = serde_json::to_string(&error).unwrap();
-            assert!(error.details["field"] == "secret" && !said.contains(secret), "{said}");
+            let message = serde_json::to_string(&error).unwrap();
+            assert!(error.details["field"] == "secret" && !message.contains(secret), "{message}");
         }
         let secret = AccessToken::generate();
         let body = serde_json::json!({"name": "a", "scopes": ["work"], "secret": secret});

@@ -6,8 +6,8 @@ use super::{AddRequest, ApiError, fields::Fields};
 
 /// Takes both fields, and checks them against the other fields of `job`.
 pub(super) fn unique(fields: &mut Fields<'_>, job: &mut AddRequest) -> Result<(), ApiError> {
-    let wanted = format_args!("a string of 1 to {KEY_BYTES_MAX} bytes");
-    job.unique = fields.value("unique", wanted)?;
+    let expected = format_args!("a string of 1 to {KEY_BYTES_MAX} bytes");
+    job.unique = fields.value("unique", expected)?;
     job.on_duplicate = fields.value("on_duplicate", "\"skip\", \"follow\" or \"replace\"")?;
     let reason = match &job.unique {
         None if job.on_duplicate.is_some() => {
@@ -16,7 +16,7 @@ pub(super) fn unique(fields: &mut Fields<'_>, job: &mut AddRequest) -> Result<()
                 "requires `unique`; send both or neither",
             ));
         }
-        Some(key) if !(1..=KEY_BYTES_MAX).contains(&key.len()) => format!("must be {wanted}"),
+        Some(key) if !(1..=KEY_BYTES_MAX).contains(&key.len()) => format!("must be {expected}"),
         Some(_) if !job.depends_on.is_empty() => {
             "can't be combined with `depends_on`; send one of them".to_owned()
         }

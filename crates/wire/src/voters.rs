@@ -70,7 +70,7 @@ pub enum TakesAddress {
 impl VoterRequest {
     /// Reads a body.
     pub fn parse(body: &[u8], takes: TakesAddress) -> Result<Self, ApiError> {
-        let mut fields = Fields::of_body(body)?;
+        let mut fields = Fields::from_body(body)?;
         let node_id = text(&mut fields, "node_id")?
             .ok_or_else(|| missing("node_id", "the name of the voter"))?;
         let peer_addr = match takes {
@@ -124,7 +124,7 @@ pub struct TransferRequest {
 impl TransferRequest {
     /// Reads a body.
     pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
-        let mut fields = Fields::of_body(body)?;
+        let mut fields = Fields::from_body(body)?;
         let to = text(&mut fields, "to")?
             .ok_or_else(|| missing("to", "the name of the voter that should lead"))?;
         fields.finish_of::<Self>().map(|()| Self { to })

@@ -31,7 +31,7 @@ pub struct AnnounceRequest {
 impl AnnounceRequest {
     /// Reads a body.
     pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
-        let mut fields = Fields::of_body(body)?;
+        let mut fields = Fields::from_body(body)?;
         fields.alias("node_id", "worker_id")?;
         let node_id = fields.name("node_id", WorkerId::parse)?;
         let concurrency = fields.integer("concurrency", 1..=CONCURRENCY_MAX.into())?;
@@ -39,7 +39,8 @@ impl AnnounceRequest {
         fields.finish_of::<Self>()?;
         Ok(Self {
             node_id: node_id.ok_or_else(|| missing("node_id", "the worker's name"))?,
-            concurrency: concurrency.and_then(|it| NonZeroU32::new(it.try_into().ok()?)),
+            concurrency: concurrency
+                .and_then(|concurrency| NonZeroU32::new(concurrency.try_into().ok()?)),
             stopped,
         })
     }

@@ -44,15 +44,15 @@ pub struct SavedError {
 }
 
 impl SavedError {
-    pub(super) fn of_raw(raw: &RawValue) -> Result<Self, ApiError> {
-        let mut fields = Fields::of_raw(raw)?;
+    pub(super) fn from_raw(raw: &RawValue) -> Result<Self, ApiError> {
+        let mut fields = Fields::from_raw(raw)?;
         let kind = text::cut(fields.text("type").unwrap_or_default(), ERROR_TYPE_BYTES_MAX);
         let message = text::cut(fields.text("message").unwrap_or_default(), STEP_ERROR_BYTES_MAX);
         let attempt = fields.integer("attempt", 1..=MAX_ATTEMPTS_MAX.into())?;
         let is_final = fields.value("final", "true or false")?.unwrap_or(false);
         let retry_in_ms = fields.duration_ms("retry_in_ms", 0..=WAIT_TIMEOUT_MS_MAX)?;
         fields.finish_of::<Self>()?;
-        let attempt = attempt.and_then(|it| it.try_into().ok());
+        let attempt = attempt.and_then(|attempt| attempt.try_into().ok());
         let attempt = attempt.ok_or_else(|| missing("attempt", "the step's attempt, from 1"))?;
         Ok(Self { kind, message, attempt, is_final, retry_in_ms })
     }
@@ -76,7 +76,7 @@ pub struct SendRequest {
 impl SendRequest {
     /// Reads a body.
     pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
-        let mut fields = Fields::of_body(body)?;
+        let mut fields = Fields::from_body(body)?;
         let (work_id, topic) = (work_id(&mut fields)?, fields.name("topic", StepName::parse)?);
         let (value, key) = (optional_value(&mut fields)?, fields.name("key", StepName::parse)?);
         fields.finish_of::<Self>()?;
@@ -117,7 +117,7 @@ pub struct WakeRequest {
 impl WakeRequest {
     /// Reads a body.
     pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
-        let mut fields = Fields::of_body(body)?;
+        let mut fields = Fields::from_body(body)?;
         let request = Self { work_id: work_id(&mut fields)?, name: name(&mut fields)? };
         fields.finish_of::<Self>().map(|()| request)
     }

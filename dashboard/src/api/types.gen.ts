@@ -109,15 +109,15 @@ export type Backoff = {
   max_ms?: DurationMs;
 };
 
-export type BulkDeed = "retry" | "cancel" | "discard" | "change";
+export type BulkVerb = "retry" | "cancel" | "discard" | "change";
 
-export type BulkDone = "retried" | "cancelled" | "discarded" | "changed";
+export type BulkStatus = "retried" | "cancelled" | "discarded" | "changed";
 
 export type BulkRequest = {
   after?: string;
   by?: string;
   change?: JobChanges;
-  do: BulkDeed;
+  do: BulkVerb;
   dry_run?: boolean;
   ignore_dependencies?: boolean;
   limit?: number;
@@ -133,7 +133,7 @@ export type BulkResponse = {
   next: string | null;
   rev: Rev;
   skipped?: number;
-  status: BulkDone;
+  status: BulkStatus;
   stopped?: string;
   summary?: BulkSummary;
   unsearched?: Array<string>;
@@ -167,7 +167,7 @@ export type ChangeRequest = {
 export type ChangeResponse = {
   duplicate?: boolean;
   rev: Rev;
-  status: BulkDone;
+  status: BulkStatus;
   work_id: JobId;
 };
 

@@ -122,14 +122,14 @@ fn every_member_comes_back_as_it_went_and_leaves_the_rest() {
 fn a_full_datagram_is_left_as_it_was() {
     let member = Member::alive(n1());
     let header = header(Message::Gossip);
-    for room in 0..encoded_member(&member).len() {
-        let mut buffer = Vec::from(*b"kept").limit(room);
+    for headroom in 0..encoded_member(&member).len() {
+        let mut buffer = Vec::from(*b"kept").limit(headroom);
         let error = Codec.encode_member(&member, &mut buffer).unwrap_err();
         assert!(matches!(error, CodecError::Full));
         assert_eq!(buffer.into_inner(), b"kept");
     }
-    for room in 0..encoded_header(&header).len() {
-        let mut buffer = Vec::from(*b"kept").limit(room);
+    for headroom in 0..encoded_header(&header).len() {
+        let mut buffer = Vec::from(*b"kept").limit(headroom);
         assert!(matches!(Codec.encode_header(&header, &mut buffer), Err(CodecError::Full)));
         assert_eq!(buffer.into_inner(), b"kept");
     }

@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{
     Bootstrapper,
-    driver::ask,
+    driver::send_request,
     message::{Message, Reply},
 };
 use crate::{
@@ -132,9 +132,9 @@ impl Joiner {
     pub(crate) async fn run(self, blocking: BlockingExecutor, machine: MachineStore) {
         tokio::select! { biased;
             () = machine.wait_for_vote(self.me.id) => {}
-            () = self.keep_asking() => {}
+            () = self.request_until_voter() => {}
         }
-        self.bootstrapper.note_join(None);
+        self.bootstrapper.record_join(None);
         let directory = self.bootstrapper.directory();
         let unmark = move || {
             let directory = directory.lock().expect("no holder of this lock panics");
@@ -156,15 +156,15 @@ impl Joiner {
     }
 
     /// Returns when a leader says that this node has got its vote.
-    async fn keep_asking(&self) {
+    async fn request_until_voter(&self) {
         let Some(wait) = self.wait.filter(|_| !self.seeds.is_empty()) else {
             return pending().await;
         };
         if !self.seeds.iter().any(|seed| seed.eq_ignore_ascii_case(&self.me.address)) {
-            self.bootstrapper.note_join(JoinStatus::NotListed);
+            self.bootstrapper.record_join(JoinStatus::NotListed);
             return pending().await;
         }
-        self.bootstrapper.note_join(JoinStatus::Underway);
+        self.bootstrapper.record_join(JoinStatus::Underway);
         let (mut found_at, mut due_at) = (None::<Instant>, Instant::now());
         let (mut backoff, mut refusal) = (PAUSE, None);
         loop {
@@ -174,7 +174,7 @@ impl Joiner {
                 Err(status) => {
                     if found_at.is_none_or(|at| at.elapsed() > GAP_MAX) {
                         (found_at, backoff, refusal) = (None, PAUSE, None);
-                        self.bootstrapper.note_join(status);
+                        self.bootstrapper.record_join(status);
                     }
                     continue;
                 }
@@ -185,7 +185,7 @@ impl Joiner {
             // A vote that isn't known to be committed may have been given, and taken away again.
             if Instant::now() >= due_at && !self.has_vote() {
                 self.has_asked.store(true, Relaxed);
-                match self.ask(&leader, JoinRequest::Promote).await {
+                match self.send_request(&leader, JoinRequest::Promote).await {
                     Some((_, JoinResponse::Done)) => return,
                     Some((_, JoinResponse::Refused(reason))) => {
                         if refusal.as_ref() != Some(&reason) {
@@ -200,7 +200,7 @@ impl Joiner {
                 }
             }
             let status = refusal.clone().map_or(JoinStatus::Underway, JoinStatus::Refused);
-            self.bootstrapper.note_join(status);
+            self.bootstrapper.record_join(status);
         }
     }
 
@@ -212,7 +212,8 @@ impl Joiner {
                 return;
             }
             if let Ok(leader) = self.find_leader().await
-                && let Some((_, JoinResponse::Done)) = self.ask(&leader, JoinRequest::Finish).await
+                && let Some((_, JoinResponse::Done)) =
+                    self.send_request(&leader, JoinRequest::Finish).await
             {
                 return;
             }
@@ -221,7 +222,7 @@ impl Joiner {
 
     /// Returns the address of the leader, if the seeds lead to one, and to only one cluster.
     async fn find_leader(&self) -> Result<String, JoinStatus> {
-        let probes = self.seeds.iter().map(|seed| self.ask(seed, JoinRequest::Probe));
+        let probes = self.seeds.iter().map(|seed| self.send_request(seed, JoinRequest::Probe));
         let (mut clusters, mut leader, mut named) = (BTreeSet::new(), None, None);
         for (seed, reply) in self.seeds.iter().zip(join_all(probes).await) {
             let Some((cluster_id @ 1.., response)) = reply else { continue };
@@ -238,7 +239,7 @@ impl Joiner {
         let silent = |who| JoinStatus::Refused(format!("{who} doesn't respond"));
         match (leader, named) {
             (Some(leader), _) => Ok(leader),
-            (None, Some(address)) => match self.ask(&address, JoinRequest::Probe).await {
+            (None, Some(address)) => match self.send_request(&address, JoinRequest::Probe).await {
                 Some((id, JoinResponse::Pending)) if clusters.contains(&id) => Ok(address),
                 _ => Err(silent(format!("the leader at {address}"))),
             },
@@ -248,14 +249,18 @@ impl Joiner {
     }
 
     /// Returns the cluster id and the response of the node at `address`.
-    async fn ask(&self, address: &str, request: JoinRequest) -> Option<(u64, JoinResponse)> {
+    async fn send_request(
+        &self,
+        address: &str,
+        request: JoinRequest,
+    ) -> Option<(u64, JoinResponse)> {
         // This node may lead as soon as it has its vote, and it can't dial itself.
         if address.eq_ignore_ascii_case(&self.me.address) {
             let cluster_id = self.bootstrapper.cluster_id();
             return Some((cluster_id, self.owner.on_join(&self.me, request)));
         }
         let to = Peer { address: address.to_owned(), ..Peer::default() };
-        match ask(&self.rpc_client, &to, &Message::Join(request)).await? {
+        match send_request(&self.rpc_client, &to, &Message::Join(request)).await? {
             Reply::Join { cluster_id, response } => Some((cluster_id, response)),
             _ => None,
         }

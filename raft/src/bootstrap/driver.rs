@@ -65,16 +65,16 @@ pub(crate) struct Bootstrapper {
     identity: Arc<LocalIdentity>,
     directory: Arc<std::sync::Mutex<Option<DataDirectory>>>,
     blocking: BlockingExecutor,
-    how: BootstrapMode,
+    mode: BootstrapMode,
     record: Mutex<BootstrapRecord>,
     /// Addresses to ask in addition to those in `how`, learned while running; at most [`KNOWN_MAX`].
     learned: std::sync::Mutex<BTreeSet<String>>,
-    heard: std::sync::Mutex<BTreeMap<PeerId, KnownPeer>>,
+    known_peers: std::sync::Mutex<BTreeMap<PeerId, KnownPeer>>,
     /// Whether this run has asked all its initial addresses. Before that, it makes no new promise,
     /// because one of the addresses may belong to a cluster.
     has_greeted: AtomicBool,
     /// The last other node that used this node's label, and when it was last seen.
-    namesake: std::sync::Mutex<Option<(Peer, Instant)>>,
+    duplicate_label: std::sync::Mutex<Option<(Peer, Instant)>>,
     /// The last node of another cluster that has called this one, and when.
     other_cluster: std::sync::Mutex<Option<(Peer, Instant)>>,
     /// The last node whose set doesn't suit this node's options, or the other way round, and when that was noticed.
@@ -127,7 +127,7 @@ impl Bootstrapper {
         identity: Arc<LocalIdentity>,
         mut directory: DataDirectory,
         blocking: BlockingExecutor,
-        how: BootstrapMode,
+        mode: BootstrapMode,
         failure: watch::Sender<Option<String>>,
     ) -> Result<Self, OpenError> {
         let record = match directory.read_cell(CELL)? {
@@ -148,12 +148,12 @@ impl Bootstrapper {
             identity,
             directory,
             blocking,
-            how,
+            mode,
             record: Mutex::new(record),
             learned: std::sync::Mutex::default(),
-            heard: std::sync::Mutex::default(),
+            known_peers: std::sync::Mutex::default(),
             has_greeted: AtomicBool::new(false),
-            namesake: std::sync::Mutex::default(),
+            duplicate_label: std::sync::Mutex::default(),
             other_cluster: std::sync::Mutex::default(),
             disagrees: std::sync::Mutex::default(),
             obstacle: std::sync::Mutex::default(),
@@ -169,26 +169,26 @@ impl Bootstrapper {
         *self.learned.lock().expect("no holder of this lock panics") = seeds;
     }
 
-    /// See [`crate::Replica::namesake`].
-    pub(crate) fn namesake(&self) -> Option<Peer> {
-        let namesake = self.namesake.lock().expect("no holder of this lock panics");
+    /// See [`crate::Replica::peer_with_same_label`].
+    pub(crate) fn peer_with_same_label(&self) -> Option<Peer> {
+        let namesake = self.duplicate_label.lock().expect("no holder of this lock panics");
         let lately = namesake.as_ref().filter(|(_, at)| at.elapsed() < CALLER_TTL);
         lately.map(|(peer, _)| peer.clone())
     }
 
     /// See [`crate::Replica::waiting_nodes`].
     pub(crate) fn waiting_nodes(&self) -> Vec<Peer> {
-        let waits = |it: &&KnownPeer| {
-            !it.is_hearsay
-                && it.availability != JoinAvailability::InCluster
-                && it.at.elapsed() < CALLER_TTL
+        let waits = |peer: &&KnownPeer| {
+            !peer.is_hearsay
+                && peer.availability != JoinAvailability::InCluster
+                && peer.at.elapsed() < CALLER_TTL
         };
-        let heard = self.heard();
-        let mut waiting: Vec<_> = heard.values().filter(waits).collect();
+        let known_peers = self.known_peers();
+        let mut waiting: Vec<_> = known_peers.values().filter(waits).collect();
         // A node that was wiped has called under two ids.
-        waiting.sort_by_key(|it| (&it.peer.label, Reverse(it.at)));
-        waiting.dedup_by_key(|it| &it.peer.label);
-        waiting.into_iter().map(|it| it.peer.clone()).collect()
+        waiting.sort_by_key(|peer| (&peer.peer.label, Reverse(peer.at)));
+        waiting.dedup_by_key(|peer| &peer.peer.label);
+        waiting.into_iter().map(|peer| peer.peer.clone()).collect()
     }
 
     /// See [`crate::Replica::other_cluster`].
@@ -216,7 +216,7 @@ impl Bootstrapper {
         } else if is_named && !self.only_joins() {
             let (me, availability) = (hello.from.clone(), JoinAvailability::InCluster);
             // A failure to write stops this node.
-            drop(self.hear(Greeting { me, availability, known: vec![], machine: 0 }).await);
+            drop(self.on_greeting(Greeting { me, availability, known: vec![], machine: 0 }).await);
         }
     }
 
@@ -228,7 +228,7 @@ impl Bootstrapper {
     }
 
     /// Records how far this node has got with joining by itself.
-    pub(super) fn note_join(&self, status: impl Into<Option<JoinStatus>>) {
+    pub(super) fn record_join(&self, status: impl Into<Option<JoinStatus>>) {
         *self.join_status.lock().expect("no holder of this lock panics") = status.into();
     }
 
@@ -243,13 +243,15 @@ impl Bootstrapper {
     }
 
     /// Records why this node isn't in a cluster yet, and logs the reason once if it persists.
-    fn note_obstacle(&self, state: &BootstrapState, rpc_client: &RpcClient, is_listening: bool) {
+    fn record_obstacle(&self, state: &BootstrapState, rpc_client: &RpcClient, is_listening: bool) {
         let is_free = matches!(state, BootstrapState::Free | BootstrapState::Proposing(_));
-        let stranger = rpc_client.stranger().filter(|_| is_free);
+        let stranger = rpc_client.unexpected_responder().filter(|_| is_free);
         let listening = (is_free && is_listening).then_some(Obstacle::Listening);
         let obstacle = stranger.or(listening).unwrap_or_else(|| self.obstacle_to(state));
         let obstacle = match (obstacle, self.join_status()) {
-            (Obstacle::NotAdded | Obstacle::ClusterExists(_), Some(it)) => Obstacle::AutoJoin(it),
+            (Obstacle::NotAdded | Obstacle::ClusterExists(_), Some(join_status)) => {
+                Obstacle::AutoJoin(join_status)
+            }
             (obstacle, _) => obstacle,
         };
         let mut met = self.obstacle.lock().expect("no holder of this lock panics");
@@ -273,14 +275,17 @@ impl Bootstrapper {
 
     fn obstacle_to(&self, state: &BootstrapState) -> Obstacle {
         let disagrees = self.disagrees.lock().expect("no holder of this lock panics").clone();
-        let heard = self.heard();
-        match (state, &self.how) {
+        let known_peers = self.known_peers();
+        match (state, &self.mode) {
             (BootstrapState::Barred, _) => {
-                let in_cluster = |heard: &&KnownPeer| {
-                    heard.availability == JoinAvailability::InCluster
-                        && heard.at.elapsed() < PEER_TTL
+                let in_cluster = |known_peers: &&KnownPeer| {
+                    known_peers.availability == JoinAvailability::InCluster
+                        && known_peers.at.elapsed() < PEER_TTL
                 };
-                let member = heard.values().find(in_cluster).map(|heard| heard.peer.clone());
+                let member = known_peers
+                    .values()
+                    .find(in_cluster)
+                    .map(|known_peers| known_peers.peer.clone());
                 member.map_or(Obstacle::ClusterGone, Obstacle::ClusterExists)
             }
             (BootstrapState::Promised(set), _) => {
@@ -292,16 +297,20 @@ impl Bootstrapper {
                 if let Some((peer, _)) = lately {
                     return Obstacle::Disagrees(peer);
                 }
-                let labels = |wanted: fn(JoinAvailability) -> bool| {
-                    let others = heard.values().filter(|heard| heard.at.elapsed() < CANDIDATE_TTL);
-                    let others = others.filter(|heard| wanted(heard.availability));
-                    others.map(|heard| heard.peer.label.clone()).collect::<BTreeSet<_>>()
+                let labels = |matches: fn(JoinAvailability) -> bool| {
+                    let others = known_peers
+                        .values()
+                        .filter(|known_peers| known_peers.at.elapsed() < CANDIDATE_TTL);
+                    let others = others.filter(|known_peers| matches(known_peers.availability));
+                    others
+                        .map(|known_peers| known_peers.peer.label.clone())
+                        .collect::<BTreeSet<_>>()
                 };
                 let mut known = labels(|_| true);
                 known.insert(self.identity.me.label.clone());
                 let mut bound = labels(|availability| availability != JoinAvailability::Free);
                 bound.remove(&self.identity.me.label);
-                drop(heard); // `candidates` locks it, too.
+                drop(known_peers); // `candidates` locks it, too.
                 if known.len() >= *voters && !bound.is_empty() {
                     return Obstacle::NotFree(bound.into_iter().collect());
                 }
@@ -323,14 +332,14 @@ impl Bootstrapper {
 
     /// Remembers a node that uses this node's label. If it also has this node's address, it is this
     /// node with an earlier directory, and is ignored.
-    fn note_namesake(&self, peer: &Peer) {
+    fn record_duplicate_label(&self, peer: &Peer) {
         let me = &self.identity.me;
         if peer.label != me.label || peer.address == me.address {
             return;
         }
         // Several nodes with the same name may alternate; this warns only once for all of them.
-        let is_known = self.namesake().is_some();
-        let mut namesake = self.namesake.lock().expect("no holder of this lock panics");
+        let is_known = self.peer_with_same_label().is_some();
+        let mut namesake = self.duplicate_label.lock().expect("no holder of this lock panics");
         *namesake = Some((peer.clone(), Instant::now()));
         if !is_known {
             let Peer { label, address, .. } = peer;
@@ -366,7 +375,7 @@ impl Bootstrapper {
             let state = self.record.lock().await.state.clone();
             if !matches!(state, BootstrapState::Member { .. }) {
                 let is_listening = listens_until.is_some_and(|until| Instant::now() < until);
-                self.note_obstacle(&state, rpc_client, is_listening);
+                self.record_obstacle(&state, rpc_client, is_listening);
             }
             match state {
                 BootstrapState::Member { founded: Some(set), .. } => {
@@ -451,14 +460,14 @@ impl Bootstrapper {
                 Ok(Reply::Join { cluster_id: self.identity.cluster_id(), response })
             }
             Message::Greet(greeting) => {
-                self.hear(greeting).await?;
+                self.on_greeting(greeting).await?;
                 Ok(Reply::Greeting(self.greeting().await))
             }
             Message::Propose(set) => {
                 let mut record = self.record.lock().await;
                 let is_free = record.state == BootstrapState::Free;
                 let has_looked = self.has_greeted.load(Ordering::Relaxed);
-                let is_wanted = self.is_wanted(&set);
+                let is_wanted = self.options_allow(&set);
                 if let Some(proposer) = set.voters.iter().find(|voter| voter.id == set.proposer)
                     && !is_wanted
                 {
@@ -483,8 +492,8 @@ impl Bootstrapper {
 
     /// Returns whether this node's own options allow a set. The set must include this node and match
     /// its settings for size and labels.
-    fn is_wanted(&self, set: &ClusterProposal) -> bool {
-        match &self.how {
+    fn options_allow(&self, set: &ClusterProposal) -> bool {
+        match &self.mode {
             BootstrapMode::Alone | BootstrapMode::Join { .. } => false,
             BootstrapMode::Expect { voters, only, .. } => {
                 let allowed =
@@ -518,11 +527,11 @@ impl Bootstrapper {
     }
 
     fn only_joins(&self) -> bool {
-        matches!(self.how, BootstrapMode::Join { .. })
+        matches!(self.mode, BootstrapMode::Join { .. })
     }
 
     async fn greeting(&self) -> Greeting {
-        let is_candidate = matches!(self.how, BootstrapMode::Expect { .. });
+        let is_candidate = matches!(self.mode, BootstrapMode::Expect { .. });
         let availability = match self.record.lock().await.state {
             BootstrapState::Free if is_candidate => JoinAvailability::Free,
             BootstrapState::Free
@@ -531,16 +540,17 @@ impl Bootstrapper {
             | BootstrapState::Barred => JoinAvailability::Bound,
             BootstrapState::Member { .. } => JoinAvailability::InCluster,
         };
-        let known = self.heard().values().map(|heard| heard.peer.clone()).collect();
+        let known =
+            self.known_peers().values().map(|known_peers| known_peers.peer.clone()).collect();
         let machine = self.identity.log_version.announced();
         Greeting { me: self.identity.me.clone(), availability, known, machine }
     }
 
-    fn heard(&self) -> std::sync::MutexGuard<'_, BTreeMap<PeerId, KnownPeer>> {
-        self.heard.lock().expect("no holder of this lock panics")
+    fn known_peers(&self) -> std::sync::MutexGuard<'_, BTreeMap<PeerId, KnownPeer>> {
+        self.known_peers.lock().expect("no holder of this lock panics")
     }
 
-    async fn hear(&self, greeting: Greeting) -> io::Result<()> {
+    async fn on_greeting(&self, greeting: Greeting) -> io::Result<()> {
         let Greeting { me: peer, availability, known, machine } = greeting;
         let is_other = machine != self.identity.log_version.announced()
             && availability == JoinAvailability::Free;
@@ -548,30 +558,31 @@ impl Bootstrapper {
         if peer.id == self.identity.me.id {
             return Ok(());
         }
-        self.note_namesake(&peer);
+        self.record_duplicate_label(&peer);
         {
-            let mut heard = self.heard();
+            let mut known_peers = self.known_peers();
             let at = Instant::now();
-            heard.retain(|_, heard| heard.at + PEER_TTL > at);
+            known_peers.retain(|_, known_peers| known_peers.at + PEER_TTL > at);
             // Nodes that were only mentioned by others are greeted, but aren't candidates yet.
             for other in known {
-                if other.id != self.identity.me.id && heard.len() < KNOWN_MAX {
+                if other.id != self.identity.me.id && known_peers.len() < KNOWN_MAX {
                     let hearsay = KnownPeer {
                         peer: other.clone(),
                         availability: JoinAvailability::Bound,
                         is_hearsay: true,
                         at,
                     };
-                    heard.entry(other.id).or_insert(hearsay);
+                    known_peers.entry(other.id).or_insert(hearsay);
                 }
             }
-            if heard.len() < KNOWN_MAX || heard.contains_key(&peer.id) {
-                heard.insert(peer.id, KnownPeer { peer, availability, is_hearsay: false, at });
+            if known_peers.len() < KNOWN_MAX || known_peers.contains_key(&peer.id) {
+                known_peers
+                    .insert(peer.id, KnownPeer { peer, availability, is_hearsay: false, at });
             }
         }
         if availability == JoinAvailability::InCluster {
             let mut record = self.record.lock().await;
-            if let Some(barred) = record.bar() {
+            if let Some(barred) = record.forbid_founding() {
                 self.save(&mut record, barred).await?;
             }
         }
@@ -582,11 +593,11 @@ impl Bootstrapper {
     async fn greet(&self, rpc_client: &RpcClient) -> io::Result<()> {
         let greeting = Message::Greet(self.greeting().await);
         let targets = self.addresses();
-        let asked = targets.iter().map(|target| ask(rpc_client, target, &greeting));
-        for reply in join_all(asked).await {
+        let requests = targets.iter().map(|target| send_request(rpc_client, target, &greeting));
+        for reply in join_all(requests).await {
             // A node that only joins isn't barred by a cluster, because its options may change.
             if let Some(Reply::Greeting(greeting)) = reply.filter(|_| !self.only_joins()) {
-                self.hear(greeting).await?;
+                self.on_greeting(greeting).await?;
             }
         }
         self.has_greeted.store(true, Ordering::Relaxed);
@@ -594,12 +605,14 @@ impl Bootstrapper {
     }
 
     fn addresses(&self) -> Vec<Peer> {
-        if self.how == BootstrapMode::Alone {
+        if self.mode == BootstrapMode::Alone {
             return vec![];
         }
-        let mut addresses: BTreeSet<String> = self.how.seeds().iter().cloned().collect();
+        let mut addresses: BTreeSet<String> = self.mode.seeds().iter().cloned().collect();
         addresses.extend(self.learned.lock().expect("no holder of this lock panics").clone());
-        addresses.extend(self.heard().values().map(|heard| heard.peer.address.clone()));
+        addresses.extend(
+            self.known_peers().values().map(|known_peers| known_peers.peer.address.clone()),
+        );
         addresses.remove(&self.identity.me.address);
         let unknown = |address| Peer { address, ..Peer::default() };
         addresses.into_iter().map(unknown).collect()
@@ -620,20 +633,21 @@ impl Bootstrapper {
     /// Returns the N candidates with the lowest ids, if there are so many. The first proposes the cluster.
     fn candidates(&self) -> Option<Vec<Peer>> {
         let me = self.identity.me.clone();
-        let (voters, only) = match &self.how {
+        let (voters, only) = match &self.mode {
             BootstrapMode::Alone => return Some(vec![me]),
             BootstrapMode::Join { .. } => return None,
             BootstrapMode::Expect { voters, only, .. } => (voters, only),
         };
         let now = Instant::now();
         let mut candidates = BTreeMap::from([(me.id, me)]);
-        for heard in self.heard().values() {
-            let is_allowed = only.as_ref().is_none_or(|only| only.contains(&heard.peer.label));
-            if heard.availability == JoinAvailability::Free
-                && heard.at + CANDIDATE_TTL > now
+        for known_peers in self.known_peers().values() {
+            let is_allowed =
+                only.as_ref().is_none_or(|only| only.contains(&known_peers.peer.label));
+            if known_peers.availability == JoinAvailability::Free
+                && known_peers.at + CANDIDATE_TTL > now
                 && is_allowed
             {
-                candidates.insert(heard.peer.id, heard.peer.clone());
+                candidates.insert(known_peers.peer.id, known_peers.peer.clone());
             }
         }
         let mut labels = BTreeSet::new();
@@ -655,7 +669,8 @@ impl Bootstrapper {
     ) -> io::Result<()> {
         let others: Vec<_> = set.voters.iter().filter(|voter| voter.id != set.proposer).collect();
         let message = Message::Propose(set.clone());
-        let replies = join_all(others.iter().map(|voter| ask(rpc_client, voter, &message))).await;
+        let replies =
+            join_all(others.iter().map(|voter| send_request(rpc_client, voter, &message))).await;
         // A node that has only just started declines, too. It accepts in the next round.
         let unwanted = Some(Reply::Declined(DeclineReason::Unwanted));
         let declines = others.iter().zip(&replies).find(|(_, reply)| **reply == unwanted);
@@ -673,7 +688,7 @@ impl Bootstrapper {
         let next = if have_all_promised {
             record.found()
         } else if has_met_cluster {
-            record.bar()
+            record.forbid_founding()
         } else if is_over {
             record.abandon()
         } else {
@@ -696,7 +711,7 @@ impl Bootstrapper {
             return Ok(());
         };
         let message = Message::AskStatus { attempt: set.attempt };
-        let proposal_status = match ask(rpc_client, proposer, &message).await {
+        let proposal_status = match send_request(rpc_client, proposer, &message).await {
             Some(Reply::Status(proposal_status)) => proposal_status,
             _ => ProposalStatus::Open,
         };
@@ -736,12 +751,16 @@ fn timeout_factor(set: &ClusterProposal) -> u32 {
     }
 }
 
-pub(super) async fn ask(rpc_client: &RpcClient, to: &Peer, message: &Message) -> Option<Reply> {
+pub(super) async fn send_request(
+    rpc_client: &RpcClient,
+    to: &Peer,
+    message: &Message,
+) -> Option<Reply> {
     let body = Bytes::from(codec::encode(message));
     let factor = if let Message::Propose(set) = message { timeout_factor(set) } else { 1 };
     let deadline = Instant::now() + REPLY_TIMEOUT * factor;
     let reply = rpc_client
-        .ask(to, ConnectionPurpose::Bootstrap, FrameKind::Bootstrap, body, deadline)
+        .send_request(to, ConnectionPurpose::Bootstrap, FrameKind::Bootstrap, body, deadline)
         .await;
     codec::decode(&reply.ok()?).ok()
 }

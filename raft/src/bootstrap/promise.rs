@@ -165,7 +165,7 @@ impl BootstrapRecord {
     /// Bars this node from founding a cluster, because it met a cluster that it isn't in. Returns
     /// `None` if that changes nothing. A promise to another node's set stays, because only the
     /// set's proposer knows whether it was founded.
-    pub(crate) fn bar(&self) -> Option<Self> {
+    pub(crate) fn forbid_founding(&self) -> Option<Self> {
         match self.state {
             BootstrapState::Free | BootstrapState::Proposing(_) => {
                 Some(self.with(BootstrapState::Barred))
@@ -266,12 +266,12 @@ mod tests {
         let founded = record.found().unwrap();
         assert_eq!(founded.proposal_status(set.attempt), ProposalStatus::Founded);
         assert_eq!(founded.abandon(), None);
-        assert_eq!(founded.bar(), None);
+        assert_eq!(founded.forbid_founding(), None);
     }
 
     #[test]
     fn a_node_that_met_a_cluster_founds_none_but_can_be_taken_in() {
-        let barred = BootstrapRecord::default().bar().unwrap();
+        let barred = BootstrapRecord::default().forbid_founding().unwrap();
         assert_eq!(barred.propose(1, 7, vec![peer(1)]), None);
         let (_, set) = proposing(2, &[1, 2, 3]);
         assert_eq!(barred.promise(&set), Err(DeclineReason::Barred));

@@ -77,7 +77,8 @@ fn is_alone_and_unused(
     if checked.purged().is_some() {
         return Ok(false);
     }
-    let (log, _) = Log::open_checked(Arc::clone(disk), &log_dir, LogOptions::of(options), checked)?;
+    let (log, _) =
+        Log::open_checked(Arc::clone(disk), &log_dir, LogOptions::from_options(options), checked)?;
     let failed = |source| OpenError::Io { action: "cannot read the log".to_owned(), source };
     let is_short = log.bytes_since(0) <= UNUSED_LOG_BYTES;
     let entries = if is_short { log.read(0..u64::MAX, 2 * UNUSED_LOG_BYTES) } else { Ok(vec![]) };

@@ -72,10 +72,12 @@ pub enum ChangeError {
     },
     /// No quorum of the current voters, or of the voters after the change, responds and has all committed entries. No
     /// voter was changed.
-    #[error("only {heard} of {voters} voters answer and are up to date, too few for the change")]
+    #[error(
+        "only {responsive} of {voters} voters answer and are up to date, too few for the change"
+    )]
     NoQuorum {
         /// The number of voters that respond and have caught up.
-        heard: usize,
+        responsive: usize,
         /// The number of voters, now or after the change.
         voters: usize,
     },

@@ -21,14 +21,14 @@ use crate::{
 /// How often to ask a successor whether it is still saving its vote. It is shorter than an election timeout.
 const PROBE_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Hands over leadership; see [`crate::Replica::hand_over`]. If `to` names a voter, this waits until that voter is able
+/// Hands over leadership; see [`crate::Replica::transfer_leadership`]. If `to` names a voter, this waits until that voter is able
 /// to take over. Far voters and slow disks extend the time beyond `deadline`.
-pub(crate) async fn hand_over(
+pub(crate) async fn transfer_leadership(
     runner: &ChangeRunner,
     to: Option<PeerId>,
     deadline: Instant,
 ) -> bool {
-    let (raft, me, round_trip) = (&runner.raft, runner.me.id, runner.dialer.distance.farthest());
+    let (raft, me, round_trip) = (&runner.raft, runner.me.id, runner.dialer.round_trips.farthest());
     let mut metrics = raft.metrics();
     // While near voters commit, a far one always lacks the entries of a round trip. It gets them once the writes stop.
     let mut needed = (Instant::now(), metrics.borrow_watched().local_committed);
@@ -79,7 +79,7 @@ async fn election_over(runner: &ChangeRunner, successor: PeerId, deadline: Insta
     let ChangeRunner { raft, log, rpc_client, dialer, .. } = runner;
     let configuration = raft.metrics().borrow_watched().membership_config.clone();
     let Some(successor) = configuration.membership().get_node(&successor) else { return };
-    let limit = 2 * (PROBE_INTERVAL + dialer.distance.farthest());
+    let limit = 2 * (PROBE_INTERVAL + dialer.round_trips.farthest());
     loop {
         sleep(PROBE_INTERVAL).await;
         let response = timeout(limit, lagging::probe(successor, rpc_client)).await.ok().flatten();

@@ -52,7 +52,7 @@ const VOTE_GRACE_MAX: Duration = Duration::from_millis(500);
 #[derive(Debug, Clone)]
 pub(crate) struct LogStore {
     log: Log,
-    marks: Arc<Mutex<LogMetadata>>,
+    metadata: Arc<Mutex<LogMetadata>>,
     history: Arc<History>,
     blocking: BlockingExecutor,
     /// Signals that appended entries have become durable.
@@ -80,7 +80,7 @@ struct LogMetadata {
 
 impl LogMetadata {
     /// Returns a record of the last commit if the log doesn't have it yet.
-    fn committed_news(&mut self) -> Option<Record> {
+    fn unwritten_commit_record(&mut self) -> Option<Record> {
         let is_news = mem::take(&mut self.is_committed_news);
         let committed = self.committed.filter(|_| is_news)?;
         Some(Record::Committed(codec::encode(&layout::LogId::from(committed)).into()))
@@ -111,7 +111,7 @@ impl LogStore {
         history.on_vote(marks.vote.map_or(0, |vote| vote.leader_id.term));
         Ok(Self {
             log,
-            marks: Arc::new(Mutex::new(marks)),
+            metadata: Arc::new(Mutex::new(marks)),
             history,
             blocking,
             synced: Arc::default(),
@@ -142,7 +142,7 @@ impl LogStore {
     pub(crate) fn write_committed(&self) {
         // The lock keeps an append from writing a later commit first.
         let mut marks = self.marks();
-        if let Some(record) = marks.committed_news() {
+        if let Some(record) = marks.unwritten_commit_record() {
             self.log.write(vec![record], drop);
         }
     }
@@ -233,13 +233,13 @@ impl LogStore {
             marks.purged < taken && taken <= marks.last
         };
         match taken.filter(|_| is_in_log) {
-            Some(taken) => self.write_durably(vec![self.note_purge(taken)]).await,
+            Some(taken) => self.write_durably(vec![self.record_purge(taken)]).await,
             None => Ok(()),
         }
     }
 
     /// Notes a purge, and returns its record.
-    fn note_purge(&self, upto: LogId) -> Record {
+    fn record_purge(&self, upto: LogId) -> Record {
         let mut marks = self.marks();
         marks.purged = Some(upto).max(marks.purged);
         marks.last = marks.last.max(Some(upto));
@@ -247,7 +247,7 @@ impl LogStore {
     }
 
     fn marks(&self) -> MutexGuard<'_, LogMetadata> {
-        self.marks.lock().expect("no holder of this lock panics")
+        self.metadata.lock().expect("no holder of this lock panics")
     }
 
     /// Writes records and waits until they are durable.
@@ -318,8 +318,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         // Who has won the term is no promise, and is durable before the winner's entries. openraft would answer no heartbeat
         // while it waits. This departs from openraft's contract, so check at each upgrade that openraft still never adopts a
         // committed vote from a vote or pre-vote response. Otherwise a restarted winner could lead the same term with a shorter log.
-        if earlier.is_some_and(|it| !it.committed && it.leader_id.term == vote.leader_id.term)
-            && vote.committed
+        if earlier.is_some_and(|earlier| {
+            !earlier.committed && earlier.leader_id.term == vote.leader_id.term
+        }) && vote.committed
         {
             self.log.write(records, drop);
             return Ok(());
@@ -356,7 +357,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             self.add_to_history(&entry);
             Record::Append(encode_entry(&entry))
         });
-        let committed = self.marks().committed_news();
+        let committed = self.marks().unwritten_commit_record();
         let records = committed.into_iter().chain(entries).collect();
         if last.is_some() {
             self.marks().last = last;
@@ -384,7 +385,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {
         let is_within_log =
             self.last_id().is_some_and(|last| upto <= last && upto.index <= last.index);
-        let records = vec![self.note_purge(upto)];
+        let records = vec![self.record_purge(upto)];
         if !is_within_log {
             return self.write_durably(records).await;
         }

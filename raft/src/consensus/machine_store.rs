@@ -62,13 +62,13 @@ struct AppliedState {
 /// Exists while the machine is called, and reports a panic in that call.
 struct MachinePanicReporter<'a> {
     failure: &'a watch::Sender<Option<String>>,
-    doing: &'static str,
+    activity: &'static str,
 }
 
 impl Drop for MachinePanicReporter<'_> {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            let reason = format!("the state machine panicked while it should {}", self.doing);
+            let reason = format!("the state machine panicked while it should {}", self.activity);
             self.failure.send_replace(Some(reason));
         }
     }
@@ -112,7 +112,7 @@ impl MachineStore {
         self.version.subscribe()
     }
 
-    fn note_version(&self, version: u32) {
+    fn record_version(&self, version: u32) {
         self.version.send_if_modified(|noted| std::mem::replace(noted, version) != version);
     }
 
@@ -122,7 +122,7 @@ impl MachineStore {
         drop(self.past_voters.subscribe().wait_for(|voters| voters.contains(&id)).await);
     }
 
-    fn note_voters(&self, configuration: &StoredMembership) {
+    fn record_voters(&self, configuration: &StoredMembership) {
         self.past_voters.send_modify(|voters| voters.extend(configuration.voter_ids()));
     }
 
@@ -152,7 +152,10 @@ impl MachineStore {
 
     /// Calls `view` with the machine between two entries, and returns the result with the index of the last
     /// applied entry. `S` must be the type that the replica was opened with.
-    pub(crate) fn look_at_index<S: Any, T>(&self, view: impl FnOnce(&S) -> T) -> (LogIndex, T) {
+    pub(crate) fn read_machine_with_index<S: Any, T>(
+        &self,
+        view: impl FnOnce(&S) -> T,
+    ) -> (LogIndex, T) {
         let applied = self.read();
         let machine = applied.machine.as_any().downcast_ref().expect("a machine keeps its type");
         // A placeholder machine has applied nothing, but the replica's index must not go back.
@@ -160,7 +163,7 @@ impl MachineStore {
     }
 
     /// Calls `view` with the machine, unless that would have to wait.
-    pub(crate) fn try_look<S: Any, T>(&self, view: impl FnOnce(&S) -> T) -> Option<T> {
+    pub(crate) fn try_read_machine<S: Any, T>(&self, view: impl FnOnce(&S) -> T) -> Option<T> {
         self.applied.try_read().ok()?.machine.as_any().downcast_ref().map(view)
     }
 
@@ -168,7 +171,7 @@ impl MachineStore {
     fn drop_state(&self) {
         let old = {
             let mut applied = self.write();
-            let stand_in = applied.machine.stand_in();
+            let stand_in = applied.machine.placeholder();
             applied.last = None;
             std::mem::replace(&mut applied.machine, stand_in)
         };
@@ -216,7 +219,7 @@ impl RaftStateMachine<TypeConfig> for MachineStore {
             self.wait_for_files().await?;
             let response = {
                 let _watch =
-                    MachinePanicReporter { failure: &self.failure, doing: "apply an entry" };
+                    MachinePanicReporter { failure: &self.failure, activity: "apply an entry" };
                 let mut applied = self.write();
                 applied.last = Some(id);
                 let response = match change {
@@ -226,12 +229,12 @@ impl RaftStateMachine<TypeConfig> for MachineStore {
                         let response = applied.machine.apply(entry);
                         let version = applied.machine.version();
                         if version != before {
-                            self.note_version(version);
+                            self.record_version(version);
                         }
                         response
                     }
                     DecodedEntry::Membership(membership) => {
-                        self.note_voters(&membership);
+                        self.record_voters(&membership);
                         applied.membership = membership;
                         ApplyOutcome::default()
                     }

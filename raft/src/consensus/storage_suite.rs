@@ -65,7 +65,7 @@ impl StateMachine for CountingMachine {
         out.write_all(&image.to_le_bytes())
     }
 
-    fn stand_in(&self) -> Self {
+    fn placeholder(&self) -> Self {
         Self { applied: 0, installed: Arc::clone(&self.installed) }
     }
 

@@ -42,7 +42,7 @@ pub(crate) async fn following<F: Future>(distance: Arc<RoundTripTimes>, task: F)
 
     let mut task = pin!(task);
     let polled = poll_fn(|context| {
-        let _before = FactorGuard(FACTOR.replace(distance.stretch()));
+        let _before = FactorGuard(FACTOR.replace(distance.timeout_factor()));
         task.as_mut().poll(context)
     });
     DISTANCE.scope(distance.clone(), polled).await

@@ -47,7 +47,7 @@ impl MemoryDisk {
         staged.cut_power_after(0);
         self.calls_before.fetch_add(staged.calls(), Ordering::Relaxed);
         *staged = Arc::new(PowerLossDisk::new(Arc::new(self.storage.clone()), self.loss, seed));
-        self.quota.count_anew(&self.storage);
+        self.quota.recount(&self.storage);
     }
 
     /// Returns the number of calls to this disk and its files.
@@ -130,7 +130,7 @@ impl MemoryDisk {
     /// Replaces the disk with an empty one. No file may be open.
     pub fn erase(&self) {
         self.storage.lock().clear();
-        self.quota.count_anew(&self.storage);
+        self.quota.recount(&self.storage);
     }
 
     /// Puts a file directly into the durable storage, replacing any existing file.
@@ -211,7 +211,7 @@ struct FileAllocation {
 
 impl DiskQuota {
     /// Forgets all handles, and counts the files that have a durable name.
-    fn count_anew(&self, storage: &SyncedFiles) {
+    fn recount(&self, storage: &SyncedFiles) {
         let mut ledger = lock(&self.0);
         let QuotaState { capacity, refused, .. } = *ledger;
         *ledger = QuotaState { capacity, refused, ..QuotaState::default() };

@@ -60,7 +60,7 @@ impl fmt::Debug for PowerLossDisk {
 /// The state that all files of one disk share: the loss mode, and whether the disk still has power.
 struct PowerLossState {
     loss: PowerLossMode,
-    chance: Mutex<StdRng>,
+    rng: Mutex<StdRng>,
     /// The number of all calls so far, including failed ones.
     calls: AtomicU64,
     /// The number of calls left until the power is cut. 0 means that it is cut; a negative number,
@@ -111,7 +111,7 @@ impl PowerLossDisk {
     pub fn new(inner: Arc<dyn Disk>, loss: PowerLossMode, seed: u64) -> Self {
         let power = PowerLossState {
             loss,
-            chance: Mutex::new(StdRng::seed_from_u64(seed)),
+            rng: Mutex::new(StdRng::seed_from_u64(seed)),
             calls: AtomicU64::new(0),
             calls_left: AtomicI64::new(-1),
             syncs_left: Mutex::new(None),
@@ -154,7 +154,7 @@ impl PowerLossDisk {
         dir: &Path,
         look: impl FnOnce(&mut Directory) -> io::Result<T>,
     ) -> io::Result<T> {
-        self.power.spend()?;
+        self.power.count_call()?;
         let mut directories = lock(&self.directories);
         if !directories.contains_key(dir) {
             let directory = self.load(dir)?;
@@ -219,7 +219,7 @@ impl Disk for PowerLossDisk {
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        self.power.spend()?;
+        self.power.count_call()?;
         self.inner.create_dir_all(path)
     }
 
@@ -265,7 +265,7 @@ impl Disk for PowerLossDisk {
 
 impl PowerLossState {
     /// Counts one call. Fails if the power is cut.
-    fn spend(&self) -> io::Result<()> {
+    fn count_call(&self) -> io::Result<()> {
         self.calls.fetch_add(1, Ordering::Relaxed);
         let left = self.calls_left.load(Ordering::SeqCst);
         if left == 0 {
@@ -278,7 +278,7 @@ impl PowerLossState {
     }
 
     /// Counts one `sync_data` call. Fails if this call was chosen to fail.
-    fn spend_sync(&self) -> io::Result<()> {
+    fn count_sync_call(&self) -> io::Result<()> {
         let mut left = lock(&self.syncs_left);
         let fails = *left == Some(0);
         *left = left.and_then(|count| count.checked_sub(1));
@@ -286,7 +286,7 @@ impl PowerLossState {
     }
 
     fn passes_early(&self) -> bool {
-        self.loss != PowerLossMode::Lose && lock(&self.chance).random_bool(0.5)
+        self.loss != PowerLossMode::Lose && lock(&self.rng).random_bool(0.5)
     }
 }
 
@@ -301,7 +301,7 @@ impl fmt::Debug for PowerLossFile {
 
 impl File for PowerLossFile {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        self.0.power.spend()?;
+        self.0.power.count_call()?;
         let staged = lock(&self.0.staged);
         let available = staged.len.saturating_sub(offset);
         let count = buffer.len().min(usize::try_from(available).unwrap_or(usize::MAX));
@@ -311,13 +311,13 @@ impl File for PowerLossFile {
         let durable = count.min(usize::try_from(durable).unwrap_or(usize::MAX));
         read_exact_at(self.0.inner.as_ref(), &mut buffer[..durable], offset)?;
         for change in &staged.changes {
-            change.lay_over(buffer, offset);
+            change.apply_to(buffer, offset);
         }
         Ok(count)
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        self.0.power.spend()?;
+        self.0.power.count_call()?;
         let mut staged = lock(&self.0.staged);
         staged.len = staged.len.max(offset + bytes.len() as u64);
         staged.changes.push(FileChange::Write { offset, bytes: bytes.to_vec() });
@@ -331,9 +331,9 @@ impl File for PowerLossFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.0.power.spend()?;
+        self.0.power.count_call()?;
         let mut staged = lock(&self.0.staged);
-        if let Err(error) = self.0.power.spend_sync() {
+        if let Err(error) = self.0.power.count_sync_call() {
             // After a failed fsync, a kernel marks the pages as clean. Their data is lost, either at
             // once or when the pages are read again (Rebello et al., ATC'20).
             if self.0.power.keeps_unwritten.load(Ordering::SeqCst) {
@@ -362,7 +362,7 @@ impl File for PowerLossFile {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.0.power.spend()?;
+        self.0.power.count_call()?;
         let mut staged = lock(&self.0.staged);
         staged.len = len;
         staged.changes.push(FileChange::SetLen(len));
@@ -370,7 +370,7 @@ impl File for PowerLossFile {
     }
 
     fn len(&self) -> io::Result<u64> {
-        self.0.power.spend()?;
+        self.0.power.count_call()?;
         Ok(lock(&self.0.staged).len)
     }
 }
@@ -396,7 +396,7 @@ impl Inode {
 
 impl FileChange {
     /// Applies this change to `buffer`, which has the file's bytes from `start` on.
-    fn lay_over(&self, buffer: &mut [u8], start: u64) {
+    fn apply_to(&self, buffer: &mut [u8], start: u64) {
         let end = start + buffer.len() as u64;
         let index = |position: u64| {
             usize::try_from(position.clamp(start, end) - start).expect("within the buffer")

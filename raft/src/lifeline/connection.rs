@@ -33,9 +33,9 @@ const IDLE_PING_TICKS: u64 = 16;
 
 /// A query for the peer at the other end, with the channel for its reply.
 pub(super) struct PendingQuery {
-    pub(super) question: LeaderQuery,
+    pub(super) query: LeaderQuery,
     /// Dropped if there will be no response.
-    pub(super) answer: oneshot::Sender<LeaderQueryReply>,
+    pub(super) reply: oneshot::Sender<LeaderQueryReply>,
 }
 
 /// Keeps a lifeline to `peer` open until the future is dropped.
@@ -70,7 +70,7 @@ pub(super) async fn keep(
             }
             Err(error) => {
                 tracing::debug!(peer = %peer.label, %error, "no lifeline");
-                note(&lifelines, &peer, &error);
+                log_dial_error(&lifelines, &peer, &error);
                 redial.on_failure(&error);
             }
         }
@@ -88,7 +88,7 @@ async fn declining<F: Future>(asks: &mut mpsc::Receiver<PendingQuery>, work: F) 
     }
 }
 
-fn note(lifelines: &Lifelines, peer: &Peer, error: &DialError) {
+fn log_dial_error(lifelines: &Lifelines, peer: &Peer, error: &DialError) {
     match error {
         DialError::Io(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
             lifelines.detector().on_refused(peer.id);
@@ -112,7 +112,7 @@ async fn serve(
 ) -> Result<(), FrameError> {
     let limit = lifelines.detector().limit();
     let mut ticks = lifelines.ticks.subscribe();
-    let mut asked = BTreeMap::new();
+    let mut requested = BTreeMap::new();
     let mut next_id = 1_u64;
     let (mut unanswered, mut is_answered) = (0, false);
     // Until pongs provide a measurement, assume that a round trip takes as long as opening the connection did.
@@ -130,7 +130,7 @@ async fn serve(
                     FrameKind::Pong => {
                         let Pong { opened_in } = codec::decode(&frame.body)?;
                         let took = Duration::from_micros(stamp().saturating_sub(frame.id));
-                        let round_trip = lifelines.dialer.distance.note(peer.id, took, Instant::now());
+                        let round_trip = lifelines.dialer.round_trips.record(peer.id, took, Instant::now());
                         let mut detector = lifelines.detector();
                         if let Some(round_trip) = round_trip {
                             trip_ticks = detector.on_round_trip(peer.id, round_trip);
@@ -140,20 +140,20 @@ async fn serve(
                         (*has_answered, is_answered, unanswered) = (true, round_trip.is_some(), 0);
                     }
                     FrameKind::Reply => {
-                        let answer: Option<oneshot::Sender<LeaderQueryReply>> = asked.remove(&frame.id);
-                        if let Some(answer) = answer {
+                        let reply_sender: Option<oneshot::Sender<LeaderQueryReply>> = requested.remove(&frame.id);
+                        if let Some(response) = reply_sender {
                             // The asker may have given up.
-                            let _ = answer.send(codec::decode(&frame.body)?);
+                            let _ = response.send(codec::decode(&frame.body)?);
                         }
                     }
-                    FrameKind::Expired => drop(asked.remove(&frame.id)),
+                    FrameKind::Expired => drop(requested.remove(&frame.id)),
                     other => return Err(FrameError::UnknownKind(other as u8)),
                 }
             }
-            Some(PendingQuery { question, answer }) = asks.recv() => {
-                asked.retain(|_, answer| !answer.is_closed());
-                link.writer.queue(FrameKind::AskLeader, next_id, &question)?;
-                asked.insert(next_id, answer);
+            Some(PendingQuery { query, reply }) = asks.recv() => {
+                requested.retain(|_, reply_sender| !reply_sender.is_closed());
+                link.writer.queue(FrameKind::AskLeader, next_id, &query)?;
+                requested.insert(next_id, reply);
                 next_id += 1;
             }
             flushed = link.writer.flush(), if has_queued => flushed?,
@@ -162,7 +162,7 @@ async fn serve(
                 let rests = is_answered && !ticks.borrow().is_multiple_of(IDLE_PING_TICKS);
                 let follows = lifelines.follows(peer.id);
                 if rests && !follows {
-                    lifelines.detector().on_rest(peer.id);
+                    lifelines.detector().on_ping_skipped(peer.id);
                     continue;
                 }
                 is_answered = false;

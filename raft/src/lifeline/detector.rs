@@ -104,7 +104,7 @@ impl FailureDetector {
 
     /// Records that a peer answered a ping.
     pub(crate) fn on_pong(&mut self, from: PeerId, opened_in: u64) {
-        self.on_sign(from);
+        self.on_sign_of_life(from);
         self.with(from, |liveness| {
             (liveness.has_answered, liveness.is_refused, liveness.opened_in) =
                 (true, false, opened_in);
@@ -114,7 +114,7 @@ impl FailureDetector {
 
     /// Records that a peer, which has answered the last ping, wasn't pinged in this tick. The tick doesn't count as
     /// silence.
-    pub(crate) fn on_rest(&mut self, of: PeerId) {
+    pub(crate) fn on_ping_skipped(&mut self, of: PeerId) {
         self.with(of, |liveness| (liveness.silent_ticks, liveness.unanswered_ticks) = (0, 0));
     }
 
@@ -135,7 +135,7 @@ impl FailureDetector {
 
     /// Records that another detector of this node suspects a peer. This shortens the silence that is required for a
     /// suspicion. A later sign of life cancels it.
-    pub(crate) fn on_witness(&mut self, against: PeerId) {
+    pub(crate) fn on_external_suspicion(&mut self, against: PeerId) {
         self.with(against, |liveness| {
             liveness.witnessed_ticks = liveness.witnessed_ticks.or(Some(0));
         });
@@ -143,7 +143,11 @@ impl FailureDetector {
 
     /// Returns why this voter no longer considers `leader` the live leader of `term`, or `None` if it does or can't
     /// tell. Signs of life since the last tick count too, so a silence that has just ended causes no suspicion.
-    pub(crate) fn doubt(&mut self, leader: PeerId, term: u64) -> Option<SuspicionReason> {
+    pub(crate) fn suspicion_reason(
+        &mut self,
+        leader: PeerId,
+        term: u64,
+    ) -> Option<SuspicionReason> {
         self.count_latest();
         let liveness = self.peers.get(&leader).filter(|liveness| liveness.has_answered)?;
         let is_witnessed = liveness.witnessed_ticks >= Some(WITNESSED_TICKS + liveness.trip_ticks);
@@ -170,7 +174,7 @@ impl FailureDetector {
 
     /// Returns the peers that currently answer pings. If one of them is the leader, this voter hears
     /// it.
-    pub(crate) fn heard(&self) -> BTreeSet<PeerId> {
+    pub(crate) fn responsive_peers(&self) -> BTreeSet<PeerId> {
         let is_heard = |liveness: &PeerLiveness| {
             liveness.has_answered
                 && !liveness.is_refused
@@ -186,11 +190,11 @@ impl FailureDetector {
             && let Some((from, _)) = latest
         {
             self.last_counted = latest;
-            self.on_sign(from);
+            self.on_sign_of_life(from);
         }
     }
 
-    fn on_sign(&mut self, from: PeerId) {
+    fn on_sign_of_life(&mut self, from: PeerId) {
         // Don't reset `is_refused`, because messages that a dead process sent earlier may still arrive.
         self.with(from, |liveness| {
             liveness.silent_ticks = 0;
@@ -246,11 +250,11 @@ mod tests {
     fn a_peer_is_silent_after_as_many_pings_as_fit_into_the_silence() {
         let mut detector = detector();
         tick(&mut detector, 7);
-        assert_eq!(detector.doubt(LEADER, TERM), None);
+        assert_eq!(detector.suspicion_reason(LEADER, TERM), None);
         tick(&mut detector, 1);
-        assert_eq!(detector.doubt(LEADER, TERM), SILENT);
+        assert_eq!(detector.suspicion_reason(LEADER, TERM), SILENT);
         detector.on_pong(LEADER, 3);
-        assert_eq!(detector.doubt(LEADER, TERM), None);
+        assert_eq!(detector.suspicion_reason(LEADER, TERM), None);
     }
 
     // Situation: a voter that was pinged only now and then becomes the leader, and fails at once.
@@ -259,11 +263,14 @@ mod tests {
         let mut detector = detector();
         for _ in 0..20 {
             tick(&mut detector, 1);
-            detector.on_rest(LEADER);
+            detector.on_ping_skipped(LEADER);
         }
-        assert_eq!((detector.doubt(LEADER, TERM), detector.heard().len()), (None, 1));
+        assert_eq!(
+            (detector.suspicion_reason(LEADER, TERM), detector.responsive_peers().len()),
+            (None, 1)
+        );
         tick(&mut detector, 8);
-        assert_eq!(detector.doubt(LEADER, TERM), SILENT);
+        assert_eq!(detector.suspicion_reason(LEADER, TERM), SILENT);
     }
 
     #[test]
@@ -272,9 +279,13 @@ mod tests {
         tick(&mut detector, 3);
         append_from(LEADER, &appends);
         tick(&mut detector, 8);
-        assert_eq!(detector.doubt(LEADER, TERM), None);
+        assert_eq!(detector.suspicion_reason(LEADER, TERM), None);
         tick(&mut detector, 1);
-        assert_eq!(detector.doubt(LEADER, TERM), SILENT, "it was the same append all the time");
+        assert_eq!(
+            detector.suspicion_reason(LEADER, TERM),
+            SILENT,
+            "it was the same append all the time"
+        );
     }
 
     // Situation: a leader was silent for long enough, and is checked between two ticks. Claim: signs of life from it
@@ -283,16 +294,16 @@ mod tests {
     fn a_silence_that_is_over_counts_against_nobody() {
         let (appends, mut detector) = with_appends();
         tick(&mut detector, 8);
-        assert_eq!(detector.doubt(LEADER, TERM), SILENT);
+        assert_eq!(detector.suspicion_reason(LEADER, TERM), SILENT);
         append_from(2, &appends);
-        assert_eq!(detector.doubt(LEADER, TERM), SILENT, "another was heard");
+        assert_eq!(detector.suspicion_reason(LEADER, TERM), SILENT, "another was heard");
         append_from(LEADER, &appends);
-        assert_eq!(detector.doubt(LEADER, TERM), None);
-        detector.on_witness(LEADER);
+        assert_eq!(detector.suspicion_reason(LEADER, TERM), None);
+        detector.on_external_suspicion(LEADER);
         tick(&mut detector, 2);
-        assert_eq!(detector.doubt(LEADER, TERM), SILENT, "a witness doubts it");
+        assert_eq!(detector.suspicion_reason(LEADER, TERM), SILENT, "a witness doubts it");
         append_from(LEADER, &appends);
-        assert_eq!(detector.doubt(LEADER, TERM), None);
+        assert_eq!(detector.suspicion_reason(LEADER, TERM), None);
     }
 
     #[test]
@@ -302,10 +313,10 @@ mod tests {
             append_from(LEADER, &appends);
             tick(&mut detector, 1);
         }
-        assert_eq!(detector.doubt(LEADER, TERM), None);
+        assert_eq!(detector.suspicion_reason(LEADER, TERM), None);
         append_from(LEADER, &appends);
         tick(&mut detector, 1);
-        assert_eq!(detector.doubt(LEADER, TERM), SILENT, "it does not hear this voter");
+        assert_eq!(detector.suspicion_reason(LEADER, TERM), SILENT, "it does not hear this voter");
     }
 
     #[test]
@@ -314,44 +325,44 @@ mod tests {
         detector.on_refused(LEADER);
         append_from(LEADER, &appends);
         tick(&mut detector, 1);
-        assert_eq!(detector.doubt(LEADER, TERM), Some(SuspicionReason::Refused));
+        assert_eq!(detector.suspicion_reason(LEADER, TERM), Some(SuspicionReason::Refused));
         detector.on_pong(LEADER, 4);
-        assert_eq!(detector.doubt(LEADER, TERM), None);
+        assert_eq!(detector.suspicion_reason(LEADER, TERM), None);
     }
 
     #[test]
     fn a_later_run_does_not_lead_what_an_earlier_one_led() {
         let mut detector = detector();
         detector.on_pong(LEADER, TERM);
-        assert_eq!(detector.doubt(LEADER, TERM), Some(SuspicionReason::Restarted));
-        assert_eq!(detector.doubt(LEADER, TERM + 1), None);
+        assert_eq!(detector.suspicion_reason(LEADER, TERM), Some(SuspicionReason::Restarted));
+        assert_eq!(detector.suspicion_reason(LEADER, TERM + 1), None);
     }
 
     #[test]
     fn a_peer_that_never_responded_is_not_suspected() {
         let mut detector = detector();
         detector.on_refused(2);
-        detector.on_witness(2);
+        detector.on_external_suspicion(2);
         tick(&mut detector, 100);
-        assert_eq!(detector.doubt(2, TERM), None, "it may keep no lifeline");
-        assert_eq!(detector.doubt(3, TERM), None, "it is no voter");
+        assert_eq!(detector.suspicion_reason(2, TERM), None, "it may keep no lifeline");
+        assert_eq!(detector.suspicion_reason(3, TERM), None, "it is no voter");
         detector.on_no_lifeline(LEADER);
         tick(&mut detector, 100);
-        assert_eq!(detector.doubt(LEADER, TERM), None, "it says that it keeps none");
+        assert_eq!(detector.suspicion_reason(LEADER, TERM), None, "it says that it keeps none");
     }
 
     #[test]
     fn a_witness_shortens_the_silence_and_is_outweighed_by_a_sign_of_life() {
         let mut detector = detector();
-        detector.on_witness(LEADER);
+        detector.on_external_suspicion(LEADER);
         tick(&mut detector, 1);
-        detector.on_witness(LEADER);
-        assert_eq!(detector.doubt(LEADER, TERM), None);
+        detector.on_external_suspicion(LEADER);
+        assert_eq!(detector.suspicion_reason(LEADER, TERM), None);
         tick(&mut detector, 1);
-        assert_eq!(detector.doubt(LEADER, TERM), SILENT);
+        assert_eq!(detector.suspicion_reason(LEADER, TERM), SILENT);
         detector.on_pong(LEADER, 3);
         tick(&mut detector, 2);
-        assert_eq!(detector.doubt(LEADER, TERM), None);
+        assert_eq!(detector.suspicion_reason(LEADER, TERM), None);
     }
 
     #[test]
@@ -360,9 +371,9 @@ mod tests {
         detector.on_connected(LEADER);
         detector.on_pong(LEADER, 3);
         tick(&mut detector, 8);
-        assert_eq!(detector.doubt(LEADER, TERM), SILENT, "that was before the silence");
+        assert_eq!(detector.suspicion_reason(LEADER, TERM), SILENT, "that was before the silence");
         detector.on_connected(LEADER);
         let hangs = Some(SuspicionReason::Silent { takes_connections: true });
-        assert_eq!(detector.doubt(LEADER, TERM), hangs);
+        assert_eq!(detector.suspicion_reason(LEADER, TERM), hangs);
     }
 }

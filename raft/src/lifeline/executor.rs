@@ -34,7 +34,7 @@ impl Executor {
     ///
     /// # Errors
     /// If the operating system can't start one.
-    pub(super) fn of(blocking: BlockingExecutor) -> io::Result<Self> {
+    pub(super) fn from_blocking(blocking: BlockingExecutor) -> io::Result<Self> {
         if blocking == BlockingExecutor::Inline {
             return Ok(Self::Inline);
         }

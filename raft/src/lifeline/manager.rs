@@ -53,7 +53,7 @@ pub(crate) struct Lifelines {
     /// Notified when a less suitable voter asks about a leader that this voter suspects, too.
     pub(super) alert: Notify,
     detector: Mutex<FailureDetector>,
-    askers: Mutex<BTreeMap<PeerId, mpsc::Sender<PendingQuery>>>,
+    query_channels: Mutex<BTreeMap<PeerId, mpsc::Sender<PendingQuery>>>,
 }
 
 /// The dependencies of the lifelines.
@@ -85,14 +85,14 @@ impl Lifelines {
             raft,
             dialer,
             opened_in,
-            executor: Executor::of(parts.blocking)?,
+            executor: Executor::from_blocking(parts.blocking)?,
             runtime: Handle::current(),
             ticks: watch::Sender::new(0),
             wake: Notify::new(),
             is_aside: AtomicBool::new(false),
             alert: Notify::new(),
             detector: Mutex::new(FailureDetector::new(options, parts.last_heard)),
-            askers: Mutex::default(),
+            query_channels: Mutex::default(),
         });
         let watcher =
             LeaderMonitor::new(lifelines.clone(), vote_tally, parts.timing, parts.early_election);
@@ -112,12 +112,12 @@ impl Lifelines {
         self.is_aside.store(is_aside, Ordering::Relaxed);
     }
 
-    pub(super) fn is_aside(&self) -> bool {
+    pub(super) fn is_candidacy_paused(&self) -> bool {
         self.is_aside.load(Ordering::Relaxed)
     }
 
     /// Reports that another detector of this node suspects the voter with this label.
-    pub(crate) fn witness(&self, label: &str) {
+    pub(crate) fn report_suspicion(&self, label: &str) {
         let id = {
             let metrics = self.raft.metrics();
             let metrics = metrics.borrow_watched();
@@ -128,13 +128,13 @@ impl Lifelines {
             membership.voter_ids().find(is_named)
         };
         if let Some(id) = id {
-            self.detector().on_witness(id);
+            self.detector().on_external_suspicion(id);
         }
     }
 
     /// Returns the other voters that currently answer pings.
-    pub(crate) fn heard(&self) -> BTreeSet<PeerId> {
-        self.detector().heard()
+    pub(crate) fn responsive_peers(&self) -> BTreeSet<PeerId> {
+        self.detector().responsive_peers()
     }
 
     async fn run(self: Arc<Self>, watcher: LeaderMonitor, period: Duration) {
@@ -178,7 +178,7 @@ impl Lifelines {
         lines: &mut BTreeMap<Peer, AbortHandle>,
         peers: BTreeSet<Peer>,
     ) {
-        let mut askers = self.askers.lock().expect("no holder of this lock panics");
+        let mut askers = self.query_channels.lock().expect("no holder of this lock panics");
         lines.retain(|peer, line| {
             let stays = peers.contains(peer);
             if !stays {
@@ -188,11 +188,11 @@ impl Lifelines {
             stays
         });
         for peer in peers {
-            if let Entry::Vacant(place) = lines.entry(peer) {
+            if let Entry::Vacant(vacancy) = lines.entry(peer) {
                 let (asker, asks) = mpsc::channel(QUERIES_MAX);
-                askers.insert(place.key().id, asker);
-                let line = in_scope(connection::keep(self.clone(), place.key().clone(), asks));
-                place.insert(tasks.spawn(line));
+                askers.insert(vacancy.key().id, asker);
+                let line = in_scope(connection::keep(self.clone(), vacancy.key().clone(), asks));
+                vacancy.insert(tasks.spawn(line));
             }
         }
         while tasks.try_join_next().is_some() {}
@@ -203,12 +203,12 @@ impl Lifelines {
     pub(super) async fn election_state(&self, time_limit: Duration) -> Option<LocalVoteAndLog> {
         // `with_raft_state` would log an error after each timeout.
         let (sender, state) = oneshot::channel();
-        let asked = self.raft.external_request(|state| {
+        let request = self.raft.external_request(|state| {
             let last_log_id = state.log_ids.last().copied().map(Into::into);
             _ = sender.send(LocalVoteAndLog { vote: *state.vote_ref(), last_log_id });
         });
         let answered = async {
-            asked.await.ok()?;
+            request.await.ok()?;
             state.await.ok()
         };
         timeout(time_limit, answered).await.ok()?
@@ -221,15 +221,17 @@ impl Lifelines {
     }
 
     /// Returns the channel for questions to a voter.
-    pub(super) fn asker(&self, id: PeerId) -> Option<mpsc::Sender<PendingQuery>> {
-        self.askers.lock().expect("no holder of this lock panics").get(&id).cloned()
+    pub(super) fn query_channel(&self, id: PeerId) -> Option<mpsc::Sender<PendingQuery>> {
+        self.query_channels.lock().expect("no holder of this lock panics").get(&id).cloned()
     }
 
     /// Opens the connections that a leader needs in advance, if the round trips are long enough to make that worthwhile.
     /// `faltering` is a peer that may have failed: then nothing is opened unless this voter follows it, and nothing to
     /// that peer.
     pub(crate) fn prepare_to_succeed(&self, faltering: Option<PeerId>) {
-        if self.dialer.distance.stretch() == 1 || faltering.is_some_and(|id| !self.follows(id)) {
+        if self.dialer.round_trips.timeout_factor() == 1
+            || faltering.is_some_and(|id| !self.follows(id))
+        {
             return;
         }
         let membership = self.raft.metrics().borrow_watched().membership_config.clone();

@@ -28,7 +28,7 @@ pub(crate) struct LeaderQuery {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LeaderQueryReply {
     /// Whether the voter hears from the leader, based only on its own evidence.
-    pub(crate) hears: bool,
+    pub(crate) has_contact: bool,
     /// The voter's own vote.
     pub(crate) vote: Vote,
     /// The last log id of the voter.

@@ -61,7 +61,7 @@ impl Lifelines {
                             let question = codec::decode(&body)?;
                             let lifelines = self.clone();
                             in_hand.spawn(in_scope(async move {
-                                (id, lifelines.answer_query(question).await)
+                                (id, lifelines.respond_to_query(question).await)
                             }));
                         }
                         other => return Err(FrameError::UnknownKind(other as u8)),
@@ -72,16 +72,21 @@ impl Lifelines {
     }
 
     /// Responds to a question about a leader. Returns `None` if the response isn't ready in time.
-    async fn answer_query(&self, question: LeaderQuery) -> Option<LeaderQueryReply> {
+    async fn respond_to_query(&self, question: LeaderQuery) -> Option<LeaderQueryReply> {
         let LeaderQuery { term, leader, last_log_id } = question;
         let state = self.election_state(QUERY_TIMEOUT).await?;
-        let hears = leader == self.me || self.detector().doubt(leader, term).is_none();
-        if !hears && state.last_log_id >= last_log_id {
+        let has_contact =
+            leader == self.me || self.detector().suspicion_reason(leader, term).is_none();
+        if !has_contact && state.last_log_id >= last_log_id {
             // This voter's log is at least as long as the asker's, so it is the better candidate,
             // and may not have noticed the failure yet.
             self.alert.notify_one();
         }
-        Some(LeaderQueryReply { hears, vote: state.vote.into(), last_log_id: state.last_log_id })
+        Some(LeaderQueryReply {
+            has_contact,
+            vote: state.vote.into(),
+            last_log_id: state.last_log_id,
+        })
     }
 }
 

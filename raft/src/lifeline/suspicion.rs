@@ -23,7 +23,7 @@ use crate::{
         backoff::ElectionBackoff,
         connection::PendingQuery,
         message::{LeaderQuery, LeaderQueryReply},
-        verdict::{LeaderVerdict, LocalVoter, judge},
+        verdict::{LeaderVerdict, LocalVoter, decide},
         vote_tally::VoteRefusals,
     },
 };
@@ -194,8 +194,8 @@ impl LeaderMonitor {
             } else if now >= doubt.next_exchange {
                 if self.try_failover(&suspect).await == FailoverOutcome::Elected {
                     self.delay.on_election(now);
-                    let until =
-                        doubt.since + self.election_max * lifelines.dialer.distance.stretch();
+                    let until = doubt.since
+                        + self.election_max * lifelines.dialer.round_trips.timeout_factor();
                     let (leader, term) = (suspect.leader(), suspect.term());
                     self.unconfirmed = Some(SuspicionAwaitingOutcome { leader, term, until });
                 }
@@ -211,7 +211,7 @@ impl LeaderMonitor {
         let Some(SuspicionAwaitingOutcome { leader, term, until }) = self.unconfirmed else {
             return;
         };
-        let is_heard = self.lifelines.detector().doubt(leader, term).is_none();
+        let is_heard = self.lifelines.detector().suspicion_reason(leader, term).is_none();
         let is_over = Instant::now() >= until;
         if is_over && !is_heard {
             self.delay.on_proof();
@@ -229,10 +229,10 @@ impl LeaderMonitor {
             (metrics.vote, metrics.membership_config.clone())
         };
         let leader = vote.leader_id.voted_for;
-        if !vote.committed || leader == self.lifelines.me || self.lifelines.is_aside() {
+        if !vote.committed || leader == self.lifelines.me || self.lifelines.is_candidacy_paused() {
             return None;
         }
-        let suspicion = self.lifelines.detector().doubt(leader, vote.leader_id.term)?;
+        let suspicion = self.lifelines.detector().suspicion_reason(leader, vote.leader_id.term)?;
         let configs = membership.membership().get_joint_config();
         let is_voter = configs.iter().any(|config| config.contains(&self.lifelines.me));
         is_voter.then(|| SuspectedLeader { vote, suspicion, configs: configs.clone() })
@@ -241,7 +241,7 @@ impl LeaderMonitor {
     /// Asks the other voters. If a quorum can't reach the leader either, makes sure that one of them starts an
     /// election.
     async fn try_failover(&self, suspect: &SuspectedLeader) -> FailoverOutcome {
-        let round_trip = self.lifelines.dialer.distance.farthest();
+        let round_trip = self.lifelines.dialer.round_trips.farthest();
         let until = Instant::now() + FAILOVER_TIMEOUT + 8 * round_trip;
         let mut given_up_at = None;
         while Instant::now() < until {
@@ -275,7 +275,7 @@ impl LeaderMonitor {
                 rank,
                 "a quorum doesn't hear the leader: standing for election"
             );
-            if self.stand(suspect, mine.vote, &reached).await == ElectionOutcome::Over {
+            if self.start_election(suspect, mine.vote, &reached).await == ElectionOutcome::Over {
                 return FailoverOutcome::Elected;
             }
             // The best remaining candidate may start an election at once.
@@ -309,29 +309,33 @@ impl LeaderMonitor {
         };
         let voters: BTreeSet<PeerId> = suspect.configs.iter().flatten().copied().collect();
         let others = voters.into_iter().filter(|id| *id != suspect.leader() && *id != me);
-        let asked = others.map(|id| self.ask(id, question));
+        let requests = others.map(|id| self.query_voter(id, question));
         let responses: BTreeMap<PeerId, LeaderQueryReply> =
-            join_all(asked).await.into_iter().flatten().collect();
+            join_all(requests).await.into_iter().flatten().collect();
         // Read the state again, because all voters keep processing messages that the leader had sent.
         let mine = self.lifelines.election_state(QUERY_TIMEOUT).await?;
-        self.lifelines.detector().doubt(suspect.leader(), suspect.term())?;
+        self.lifelines.detector().suspicion_reason(suspect.leader(), suspect.term())?;
         let candidate = LocalVoter { id: me, last_log_id: mine.last_log_id };
-        let verdict = judge(candidate, suspect.term(), &responses, &suspect.configs);
+        let verdict = decide(candidate, suspect.term(), &responses, &suspect.configs);
         let reached = responses.into_keys().chain([me]).collect();
         Some(LeaderPollResult { mine, verdict, reached })
     }
 
-    async fn ask(&self, id: PeerId, question: LeaderQuery) -> Option<(PeerId, LeaderQueryReply)> {
-        let asker = self.lifelines.asker(id)?;
-        let (answer, answered) = oneshot::channel();
-        asker.try_send(PendingQuery { question, answer }).ok()?;
-        let delay = QUERY_TIMEOUT + self.lifelines.dialer.distance.to(id) * 3 / 2;
-        let answer = timeout(delay, answered).await.ok()?.ok()?;
-        Some((id, answer))
+    async fn query_voter(
+        &self,
+        id: PeerId,
+        query: LeaderQuery,
+    ) -> Option<(PeerId, LeaderQueryReply)> {
+        let asker = self.lifelines.query_channel(id)?;
+        let (reply, answered) = oneshot::channel();
+        asker.try_send(PendingQuery { query, reply }).ok()?;
+        let delay = QUERY_TIMEOUT + self.lifelines.dialer.round_trips.to(id) * 3 / 2;
+        let reply = timeout(delay, answered).await.ok()?.ok()?;
+        Some((id, reply))
     }
 
     /// Starts an election if Raft's vote is still `vote`, and waits for the result.
-    async fn stand(
+    async fn start_election(
         &self,
         suspect: &SuspectedLeader,
         vote: Vote,
@@ -360,7 +364,7 @@ impl LeaderMonitor {
             suspicion: suspect.suspicion,
         }));
         let deadline =
-            Instant::now() + self.election_min * self.lifelines.dialer.distance.stretch();
+            Instant::now() + self.election_min * self.lifelines.dialer.round_trips.timeout_factor();
         tokio::select! { biased;
             () = self.vote_has_changed(candidacy, deadline) => ElectionOutcome::Over,
             () = self.vote_tally.lost(&candidacy, reached, &suspect.configs) => ElectionOutcome::Lost,

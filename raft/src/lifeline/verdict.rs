@@ -35,7 +35,7 @@ pub(crate) struct LocalVoter {
 
 /// Judges the leader of `term`, which this voter doesn't hear from. `configs` are the sets of voters,
 /// each of which must have a quorum. There is one set, or two during a change.
-pub(crate) fn judge(
+pub(crate) fn decide(
     me: LocalVoter,
     term: u64,
     responses: &BTreeMap<PeerId, LeaderQueryReply>,
@@ -45,7 +45,7 @@ pub(crate) fn judge(
     if responses.values().any(|response| is_later(&response.vote) && response.vote.committed) {
         return LeaderVerdict::Succeeded;
     }
-    let deaf = || responses.iter().filter(|(_, response)| !response.hears);
+    let deaf = || responses.iter().filter(|(_, response)| !response.has_contact);
     let gave_up: BTreeSet<PeerId> = deaf().map(|(id, _)| *id).chain([me.id]).collect();
     if configs.is_empty() || !configs.iter().all(|config| is_quorum(&gave_up, config)) {
         return LeaderVerdict::Kept;
@@ -89,12 +89,12 @@ mod tests {
 
     fn deaf(last_log_id: LogId) -> LeaderQueryReply {
         let last_log_id = Some(last_log_id);
-        LeaderQueryReply { hears: false, vote: elected(TERM, LEADER), last_log_id }
+        LeaderQueryReply { has_contact: false, vote: elected(TERM, LEADER), last_log_id }
     }
 
     fn verdict(responses: &[(PeerId, LeaderQueryReply)], configs: &[&[PeerId]]) -> LeaderVerdict {
         let configs: Vec<_> = configs.iter().map(|ids| ids.iter().copied().collect()).collect();
-        judge(me(), TERM, &responses.iter().copied().collect(), &configs)
+        decide(me(), TERM, &responses.iter().copied().collect(), &configs)
     }
 
     fn given_up(rank: usize) -> LeaderVerdict {
@@ -104,7 +104,7 @@ mod tests {
     #[test]
     fn a_leader_is_given_up_by_a_quorum_that_does_not_hear_it() {
         let three: &[PeerId] = &[1, ME, LEADER];
-        let hears = LeaderQueryReply { hears: true, ..deaf(log(5, 10)) };
+        let hears = LeaderQueryReply { has_contact: true, ..deaf(log(5, 10)) };
         assert_eq!(verdict(&[], &[three]), LeaderVerdict::Kept, "nobody answered");
         assert_eq!(verdict(&[(1, hears)], &[three]), LeaderVerdict::Kept);
         assert_eq!(verdict(&[(1, deaf(log(5, 10)))], &[three]), given_up(0));

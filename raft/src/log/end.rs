@@ -63,7 +63,7 @@ impl EndFile {
     }
 
     /// Records that the log is durable up to `position`.
-    pub(super) fn note(&self, position: RecordPosition) -> io::Result<()> {
+    pub(super) fn record(&self, position: RecordPosition) -> io::Result<()> {
         let mut state = self.lock();
         state.is_synced = false;
         self.file.as_deref().map_or(Ok(()), |file| write_slot(file, state.slot, position))

@@ -82,7 +82,7 @@ pub struct LogOptions {
 
 impl LogOptions {
     /// The layout of the log of a replica with these options.
-    pub(crate) fn of(options: &Options) -> Self {
+    pub(crate) fn from_options(options: &Options) -> Self {
         Self { segment_bytes: options.segment_bytes, cache_bytes: options.in_flight_bytes as u64 }
     }
 }
@@ -110,7 +110,7 @@ pub struct Log {
 
 struct Inner {
     shared: Arc<Shared>,
-    drive: WriterMode,
+    writer_mode: WriterMode,
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     /// See [`Log::check_files`].
@@ -160,7 +160,7 @@ impl Log {
         let shared = Arc::new(Shared::new(&mut opened, end_file, options.cache_bytes));
         let recovered = recovered(&shared, &opened)?;
         let writer = Writer::new(Arc::clone(&disk), dir, options, opened, Arc::clone(&shared));
-        let drive = if is_threaded {
+        let writer_mode = if is_threaded {
             // Writing on Raft's own thread would make the slowest writes 4 ms faster, but a hanging disk would then
             // also block the node's reads and calls.
             let thread = std::thread::Builder::new()
@@ -171,7 +171,8 @@ impl Log {
         } else {
             WriterMode::Inline { writer: Box::new(Mutex::new(writer)), disk: Arc::clone(&disk) }
         };
-        let inner = Inner { shared, drive, disk, dir: dir.to_owned(), lacks_files: false.into() };
+        let inner =
+            Inner { shared, writer_mode, disk, dir: dir.to_owned(), lacks_files: false.into() };
         Ok((Self { inner: Arc::new(inner) }, recovered))
     }
 
@@ -203,15 +204,15 @@ impl Log {
             durable(Err(error));
             return;
         }
-        let WriterMode::Inline { disk, .. } = &self.inner.drive else { return };
+        let WriterMode::Inline { disk, .. } = &self.inner.writer_mode else { return };
         let delay = disk.delay();
         if delay.is_zero() {
-            self.inner.turn();
+            self.inner.write_queued();
         } else {
             let inner = Arc::clone(&self.inner);
             tokio::spawn(async move {
                 tokio::time::sleep(delay).await;
-                inner.turn();
+                inner.write_queued();
             });
         }
     }
@@ -317,7 +318,7 @@ impl Log {
     /// If the log has failed, now or earlier.
     pub fn close(&self) -> io::Result<()> {
         self.inner.shared.begin_closing();
-        match &self.inner.drive {
+        match &self.inner.writer_mode {
             WriterMode::Thread(thread) => {
                 let thread = thread.lock().expect("nothing panics while it holds this lock").take();
                 if let Some(thread) = thread {
@@ -325,7 +326,7 @@ impl Log {
                 }
             }
             WriterMode::Inline { writer, .. } => {
-                self.inner.turn();
+                self.inner.write_queued();
                 lock_writer(writer).finish();
             }
         }
@@ -344,9 +345,9 @@ impl fmt::Debug for Log {
 
 impl Inner {
     /// Writes all queued records if there is no separate thread.
-    fn turn(&self) {
-        if let WriterMode::Inline { writer, .. } = &self.drive {
-            let settled = lock_writer(writer).turn();
+    fn write_queued(&self) {
+        if let WriterMode::Inline { writer, .. } = &self.writer_mode {
+            let settled = lock_writer(writer).write_queued();
             settled.call_back();
         }
     }

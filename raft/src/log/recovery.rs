@@ -62,7 +62,7 @@ impl CheckedLog {
             return create(disk, dir).map_err(|source| cannot_open(dir, source));
         };
         // This comes first, because it makes the purge durable that the removal relies on.
-        let opened = settle(disk, dir, self.files, replayed)?;
+        let opened = sync_recovered(disk, dir, self.files, replayed)?;
         for path in &self.obsolete {
             tracing::info!(path = %path.display(), "removing an obsolete log segment");
             let removed = disk.remove(path).and_then(|()| disk.sync_dir(dir));
@@ -94,13 +94,17 @@ pub(crate) fn check(
     let (replayed, last_gap) = replay(&files)?;
     let (skipped, gap_error) = last_gap.map_or((0, None), |gap| (gap.next, Some(gap.error)));
     let obsolete = files.drain(..skipped).map(|file| file.path).collect();
-    let end = files.last().zip(replayed.as_ref()).map(|(last, it)| last.position(it.end));
+    let end = files
+        .last()
+        .zip(replayed.as_ref())
+        .map(|(last, replay_state)| last.position(replay_state.end));
     let durable = EndFile::read(disk, dir);
     check_end(dir, end, durable, must_exist)?;
     // This comes second, because a lost tail may have held the purge that explains the missing entries.
     if let Some((replayed, oldest)) = replayed.as_ref().zip(files.first()) {
         // If `log-end` points before the gap, the later segments are the leftovers, from an earlier server.
-        let ends_before_gap = durable.is_some_and(|it| it.segment < oldest.sequence);
+        let ends_before_gap =
+            durable.is_some_and(|record_position| record_position.segment < oldest.sequence);
         let complete = replayed.check_complete(oldest);
         if let Some(error) = gap_error.filter(|_| ends_before_gap || complete.is_err()) {
             return Err(error);
@@ -269,7 +273,7 @@ fn proof_of_durability(bytes: &[u8], segment: u32, bad: usize) -> Option<usize> 
 /// interrupted write.
 #[cfg(feature = "faults")]
 pub fn notices_damage(segment: &Path, bytes: &[u8], offset: usize) -> bool {
-    sequence_of(segment).is_some_and(|it| proof_of_durability(bytes, it, offset).is_some())
+    sequence_of(segment).is_some_and(|number| proof_of_durability(bytes, number, offset).is_some())
 }
 
 /// Removes the last segment from the list if it has no header and none of it was durable, because the
@@ -326,7 +330,9 @@ fn replay(files: &[SegmentFile]) -> Result<(Option<ReplayState>, Option<Gap>), O
             (replayed, gap) = (None, Some(Gap { next: position + 1, error }));
             continue;
         };
-        let mut current = match replayed.map(|it| it.go_on(&files[position - 1], file, &header)) {
+        let mut current = match replayed
+            .map(|replay_state| replay_state.begin_segment(&files[position - 1], file, &header))
+        {
             None => ReplayState::new(&header),
             Some(Ok(continued)) => continued,
             Some(Err(error)) => {
@@ -362,7 +368,7 @@ impl ReplayState {
 
     /// Continues with the next segment, `file`. Its existence proves that the previous segment was
     /// durable to its end.
-    fn go_on(
+    fn begin_segment(
         mut self,
         previous: &SegmentFile,
         file: &SegmentFile,
@@ -443,7 +449,7 @@ pub(super) fn index_update_of(
 /// Makes the recovered data durable. After `kill -9`, it may so far have been only in the kernel's memory. After a
 /// failed fsync, the kernel may even consider it written, and another fsync would do nothing. So all data that isn't
 /// covered by a mark is written again, unchanged.
-fn settle(
+fn sync_recovered(
     disk: &dyn Disk,
     dir: &Path,
     files: Vec<SegmentFile>,

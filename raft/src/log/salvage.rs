@@ -57,7 +57,8 @@ impl SalvagedLog {
             Self { dir: dir.to_owned(), from, entries, next, lost_bytes, end, open, warnings };
         for (sequence, path) in files_in::<u32>(dir, ".log")? {
             let mut bytes = Vec::new();
-            if let Err(error) = fs::File::open(&path).and_then(|mut it| it.read_to_end(&mut bytes))
+            if let Err(error) =
+                fs::File::open(&path).and_then(|mut file| file.read_to_end(&mut bytes))
             {
                 if error.kind() == io::ErrorKind::PermissionDenied {
                     return Err(error);
@@ -101,7 +102,9 @@ impl SalvagedLog {
     /// replaced.
     pub(crate) fn follows_damage(&self, index: u64) -> bool {
         let pair = index.checked_sub(1).and_then(|before| self.find(before)).zip(self.find(index));
-        pair.is_some_and(|(before, it)| it.lost_bytes - before.lost_bytes >= REPLACEMENT_BYTES_MIN)
+        pair.is_some_and(|(before, found_entry)| {
+            found_entry.lost_bytes - before.lost_bytes >= REPLACEMENT_BYTES_MIN
+        })
     }
 
     fn find(&self, index: u64) -> Option<FoundEntry> {
@@ -127,7 +130,10 @@ impl SalvagedLog {
             let Some(record) = record_at(offset) else {
                 first_damage.get_or_insert(offset);
                 let mut candidates = candidates_after(bytes, offset, written);
-                let Some(next) = candidates.find(|it| record_at(*it).is_some()) else { break };
+                let Some(next) = candidates.find(|candidate| record_at(*candidate).is_some())
+                else {
+                    break;
+                };
                 self.lost_bytes += (next - offset) as u64;
                 offset = next;
                 continue;
@@ -187,8 +193,9 @@ impl SalvagedLog {
 fn candidates_after(bytes: &[u8], invalid: usize, end: usize) -> impl Iterator<Item = usize> {
     let length = bytes[invalid..].first_chunk().map(|length| u32::from_le_bytes(*length) as usize);
     let tags = RecordTag::Vote as u8..=RecordTag::Mark as u8;
-    let has_tag =
-        move |offset: &usize| bytes.get(offset + RECORD_PREFIX).is_some_and(|it| tags.contains(it));
+    let has_tag = move |offset: &usize| {
+        bytes.get(offset + RECORD_PREFIX).is_some_and(|byte| tags.contains(byte))
+    };
     let by_length = length.map(|length| length.saturating_add(invalid + RECORD_PREFIX));
     by_length.into_iter().chain((invalid + 1..end).filter(has_tag))
 }
@@ -219,9 +226,11 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         fs::write(segment_path(dir.path(), 1), bytes).unwrap();
         let mut log = SalvagedLog::scan(dir.path(), 0).unwrap();
-        let letter = |index| log.read(index).unwrap().map_or('-', |it| char::from(it.bytes[0]));
-        let letters = (0..4).map(letter).collect();
-        (log, letters)
+        let letter = |index| {
+            log.read(index).unwrap().map_or('-', |stored_entry| char::from(stored_entry.bytes[0]))
+        };
+        let characters = (0..4).map(letter).collect();
+        (log, characters)
     }
 
     #[test]
@@ -235,15 +244,15 @@ mod tests {
             entry(1, "X"),
             entry(2, "Y"),
         ];
-        let (log, letters) = scanned(&records, &[]);
-        assert_eq!((letters.as_str(), log.next, log.warnings.len()), ("aXY-", 3, 0));
-        let (log, letters) = scanned(&records, &[4]);
-        assert_eq!((letters.as_str(), log.warnings.len()), ("aXY-", 1));
+        let (log, characters) = scanned(&records, &[]);
+        assert_eq!((characters.as_str(), log.next, log.warnings.len()), ("aXY-", 3, 0));
+        let (log, characters) = scanned(&records, &[4]);
+        assert_eq!((characters.as_str(), log.warnings.len()), ("aXY-", 1));
         assert!(!log.follows_damage(1) && !log.follows_damage(2));
         assert_eq!(scanned(&records, &[5]).1, "a-Y-");
         assert_eq!(scanned(&records[..5], &[]).1, "a---");
         // Y doesn't continue b, and only the damage shows that.
-        let (log, letters) = scanned(&records, &[4, 5]);
-        assert_eq!((letters.as_str(), log.follows_damage(2)), ("abY-", true));
+        let (log, characters) = scanned(&records, &[4, 5]);
+        assert_eq!((characters.as_str(), log.follows_damage(2)), ("abY-", true));
     }
 }

@@ -250,7 +250,7 @@ impl Shared {
     }
 
     pub(super) fn count_sync(&self, took: Duration) {
-        self.syncs.note(took);
+        self.syncs.record(took);
     }
 
     pub(super) fn count_written(&self, bytes: usize) {
@@ -302,7 +302,7 @@ impl Shared {
     }
 
     /// Records that `writes` calls with `bytes` bytes in total have been written, with the changes in `index_updates`.
-    pub(super) fn note_written(
+    pub(super) fn record_written(
         &self,
         index_updates: &[IndexUpdate],
         writes: u64,

@@ -126,17 +126,17 @@ impl Writer {
         let _guard = PoisonOnPanic(Arc::clone(&self.shared));
         self.attempt(Self::mark);
         while let Some(batch) = self.shared.next_batch() {
-            self.settle(batch).call_back();
-            self.attempt(Self::tidy);
+            self.sync_batch(batch).call_back();
+            self.attempt(Self::maintain_segments);
         }
         self.finish();
     }
 
     /// Writes all queued records. For logs without a separate thread.
-    pub(super) fn turn(&mut self) -> WriteCompletions {
+    pub(super) fn write_queued(&mut self) -> WriteCompletions {
         let batch = self.shared.take_queue();
-        let settled = self.settle(batch);
-        self.attempt(Self::tidy);
+        let settled = self.sync_batch(batch);
+        self.attempt(Self::maintain_segments);
         settled
     }
 
@@ -147,7 +147,7 @@ impl Writer {
         self.attempt(|writer| writer.shared.end_file.sync());
     }
 
-    fn settle(&mut self, batch: Vec<QueuedWrite>) -> WriteCompletions {
+    fn sync_batch(&mut self, batch: Vec<QueuedWrite>) -> WriteCompletions {
         let result = self.persist(&batch).map_err(|error| self.with_directory(&error));
         let mut settled = WriteCompletions::default();
         settled.add(batch, result.as_ref().err());
@@ -198,10 +198,10 @@ impl Writer {
             self.sync()?;
         } else if is_probe {
             // A disk may skip the fsync of a file that hasn't changed.
-            self.note_end()?;
+            self.record_end()?;
         }
         let end = self.segment.base + self.end;
-        self.shared.note_written(&self.index_updates, batch.len() as u64, bytes, end);
+        self.shared.record_written(&self.index_updates, batch.len() as u64, bytes, end);
         self.index_updates.clear();
         Ok(())
     }
@@ -282,7 +282,7 @@ impl Writer {
         self.synced = begin;
         self.filled = begin;
         self.marked = 0;
-        self.note_end()?;
+        self.record_end()?;
         self.shared.end_file.sync()
     }
 
@@ -309,15 +309,15 @@ impl Writer {
         self.shared.count_sync(began.elapsed());
         synced?;
         self.synced = self.end;
-        self.note_end()
+        self.record_end()
     }
 
-    fn note_end(&self) -> io::Result<()> {
+    fn record_end(&self) -> io::Result<()> {
         let position = RecordPosition { segment: self.segment.sequence, offset: self.synced };
-        self.shared.end_file.note(position)
+        self.shared.end_file.record(position)
     }
 
-    fn tidy(&mut self) -> io::Result<()> {
+    fn maintain_segments(&mut self) -> io::Result<()> {
         self.mark()?;
         if !mem::take(&mut self.may_free_segments) {
             return Ok(());

@@ -23,11 +23,11 @@ const KEPT_BYTES: u64 = 6 << 20;
 /// The bytes of a snapshot file that a peer can read. They are the same whenever they are read.
 pub struct OutgoingSnapshot {
     /// This replica's own snapshot.
-    pub of: SnapshotFile,
+    pub file: SnapshotFile,
     /// The length of the file for the peer, bytes.
     pub len: u64,
     /// `None` if the peer can read `of`.
-    made: Option<ExportSource>,
+    export: Option<ExportSource>,
 }
 
 /// The exporter that generates the file for the peer, and its progress.
@@ -55,13 +55,18 @@ impl OutgoingSnapshot {
     ///
     /// # Errors
     /// Those of [`SnapshotExporter::length`].
-    pub fn new(of: SnapshotFile, exporter: Option<Box<dyn SnapshotExporter>>) -> io::Result<Self> {
-        let Some(exporter) = exporter else { return Ok(Self { len: of.len, of, made: None }) };
-        let data_bytes = exporter.length(&mut of.reader()?)?;
+    pub fn new(
+        file: SnapshotFile,
+        exporter: Option<Box<dyn SnapshotExporter>>,
+    ) -> io::Result<Self> {
+        let Some(exporter) = exporter else {
+            return Ok(Self { len: file.len, file, export: None });
+        };
+        let data_bytes = exporter.length(&mut file.reader()?)?;
         let chunks = data_bytes.div_ceil(CHUNK_BYTES_MAX as u64);
-        let around = HEADER_PREFIX + of.meta.len() + CHUNK_PREFIX + TRAILER_BODY;
+        let around = HEADER_PREFIX + file.meta.len() + CHUNK_PREFIX + TRAILER_BODY;
         let len = data_bytes + chunks * CHUNK_PREFIX as u64 + around as u64;
-        Ok(Self { of, len, made: Some((exporter, Mutex::default())) })
+        Ok(Self { file, len, export: Some((exporter, Mutex::default())) })
     }
 
     /// Returns 1 to `len` bytes from `offset` on, which must be below the length. Blocks on the disk.
@@ -69,13 +74,16 @@ impl OutgoingSnapshot {
     /// # Errors
     /// Those of the disk and of the machine's files. A later read tries again.
     pub fn read(&self, offset: u64, len: usize) -> io::Result<Bytes> {
-        let Some((exporter, making)) = &self.made else { return self.of.read_raw(offset, len) };
+        let Some((exporter, making)) = &self.export else { return self.file.read_raw(offset, len) };
         let mut kept = making.lock().expect("nothing panics while it holds this lock");
-        let reaches_back =
-            |it: &ExportStream| it.parts.front().is_some_and(|first| first.0 <= offset);
+        let reaches_back = |export_stream: &ExportStream| {
+            export_stream.parts.front().is_some_and(|first| first.0 <= offset)
+        };
         let mut making = match kept.take().filter(reaches_back) {
             Some(making) => making,
-            None => ExportStream::new(exporter.open(Box::new(self.of.reader()?)), &self.of.meta),
+            None => {
+                ExportStream::new(exporter.open(Box::new(self.file.reader()?)), &self.file.meta)
+            }
         };
         while making.end <= offset {
             making.make_part()?;

@@ -67,7 +67,11 @@ impl AddressCache {
             return Ok(vec![name.to_owned()]);
         }
         self.refresh(name, INTERVAL_MIN);
-        let known = self.wait_for(name, |it| !it.is_pending || !it.addresses.is_empty()).await;
+        let known = self
+            .wait_for(name, |cached_name| {
+                !cached_name.is_pending || !cached_name.addresses.is_empty()
+            })
+            .await;
         if known.addresses.is_empty() {
             return Err(io::Error::other(known.error.unwrap_or_default()));
         }
@@ -86,7 +90,7 @@ impl AddressCache {
     /// Waits for a new look-up of `name`. The caller sets the deadline.
     pub(crate) async fn look_up(&self, name: &str) {
         self.refresh(name, INTERVAL_MIN);
-        self.wait_for(name, |it| !it.is_pending).await;
+        self.wait_for(name, |cached_name| !cached_name.is_pending).await;
     }
 
     /// Starts a look-up of `name`, unless one is running or has begun within `interval`.
@@ -137,7 +141,7 @@ impl AddressCache {
 
     /// Records that the wrong node responds at the address of `name`. If DNS no longer confirms that address, it is
     /// dropped. Otherwise a stopped server would be reported as replaced once its IP address is reused.
-    pub(crate) fn note_wrong_node(&self, name: &str) {
+    pub(crate) fn record_wrong_node(&self, name: &str) {
         self.change(name, |known| {
             if known.error.is_some() && known.addresses.len() == 1 {
                 known.addresses.clear();
@@ -148,8 +152,9 @@ impl AddressCache {
     /// Removes the names that are no longer used.
     pub(crate) fn remove_unused(&self) {
         self.names.send_if_modified(|names| {
-            names.retain(|_, it| {
-                it.is_pending || it.began.is_some_and(|at| at.elapsed() < UNUSED_FOR)
+            names.retain(|_, cached_name| {
+                cached_name.is_pending
+                    || cached_name.began.is_some_and(|at| at.elapsed() < UNUSED_FOR)
             });
             false
         });

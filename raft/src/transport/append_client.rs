@@ -70,7 +70,7 @@ pub(crate) struct AppendClient {
     is_away: bool,
     /// The sequence numbers of the last request that was queued, and of the last one that was answered.
     sent: u64,
-    answered: u64,
+    acknowledged: u64,
     /// The size of each request in flight.
     sizes: VecDeque<usize>,
     /// The sequence number of the current stream's first request. Responses to earlier requests belong to an
@@ -81,7 +81,7 @@ pub(crate) struct AppendClient {
     /// The last time that the peer responded, began to owe a response, or received bytes of the request that it has
     /// to answer next. Later requests don't count, because the connection to a dead peer may still accept many of
     /// them.
-    heard: Instant,
+    last_response_at: Instant,
     /// Since when the request that the peer has to answer next is the oldest in flight.
     oldest_since: Instant,
 }
@@ -99,7 +99,7 @@ impl AppendClient {
         channel: ConnectionPurpose,
         stall: Duration,
     ) -> Self {
-        let heard = Instant::now();
+        let last_response_at = Instant::now();
         Self {
             dialer,
             target,
@@ -110,12 +110,12 @@ impl AppendClient {
             link: None,
             is_away: false,
             sent: 0,
-            answered: 0,
+            acknowledged: 0,
             sizes: VecDeque::new(),
             first: 1,
             timed: None,
-            oldest_since: heard,
-            heard,
+            oldest_since: last_response_at,
+            last_response_at,
         }
     }
 
@@ -138,15 +138,15 @@ impl AppendClient {
         });
         let link = dialing.await;
         self.dialing = None;
-        self.note(link.as_ref().err());
+        self.log_reachability(link.as_ref().err());
         self.link = Some(link?);
-        (self.sent, self.answered, self.first, self.timed) = (0, 0, 1, None);
+        (self.sent, self.acknowledged, self.first, self.timed) = (0, 0, 1, None);
         self.sizes.clear();
         Ok(())
     }
 
     /// Logs when the peer becomes unreachable and when it is back.
-    fn note(&mut self, failure: Option<&DialError>) {
+    fn log_reachability(&mut self, failure: Option<&DialError>) {
         let was_away = std::mem::replace(&mut self.is_away, failure.is_some());
         if self.channel != ConnectionPurpose::Append {
             return;
@@ -169,11 +169,11 @@ impl AppendClient {
     }
 
     fn in_flight(&self) -> u64 {
-        self.sent - self.answered
+        self.sent - self.acknowledged
     }
 
     fn is_stalled(&self) -> bool {
-        self.in_flight() > 0 && Instant::now() >= self.heard + self.stall
+        self.in_flight() > 0 && Instant::now() >= self.last_response_at + self.stall
     }
 
     /// Sends the requests from `input` and returns the responses, until both have ended or one has failed.
@@ -216,7 +216,7 @@ impl AppendClient {
         self.connect().await?;
         let probe = AppendRequest { vote, prev_log_id: id, entries: vec![], leader_commit: None };
         let response = self.stream(stream::iter([probe])).boxed().next().await;
-        Ok(response.transpose()?.is_some_and(|it| it.is_ok()))
+        Ok(response.transpose()?.is_some_and(|log_id| log_id.is_ok()))
     }
 
     /// Runs until there is a response for this stream. Returns `None` when all its requests are answered.
@@ -229,7 +229,7 @@ impl AppendClient {
     {
         loop {
             let in_flight = self.in_flight();
-            let stalls_at = self.heard + self.stall;
+            let stalls_at = self.last_response_at + self.stall;
             let Some(link) = &mut self.link else { return Err(FrameError::Closed.into()) };
             let has_queued = link.writer.has_queued();
             let behind_next = self.sizes.iter().skip(1).sum::<usize>();
@@ -251,13 +251,13 @@ impl AppendClient {
                         continue;
                     }
                     let frame = frame?;
-                    if frame.kind != FrameKind::AppendReply || frame.id != self.answered + 1 {
+                    if frame.kind != FrameKind::AppendReply || frame.id != self.acknowledged + 1 {
                         return Err(FrameError::UnknownKind(frame.kind as u8).into());
                     }
-                    self.answered = frame.id;
+                    self.acknowledged = frame.id;
                     self.sizes.pop_front();
-                    self.heard = Instant::now();
-                    self.oldest_since = self.heard;
+                    self.last_response_at = Instant::now();
+                    self.oldest_since = self.last_response_at;
                     if let Some((_, queued)) = self.timed.take_if(|(id, _)| *id == frame.id) {
                         self.allow_for(queued.elapsed());
                     }
@@ -279,17 +279,17 @@ impl AppendClient {
                         self.sizes.push_back(link.writer.queued_bytes() - queued);
                         self.sent += 1;
                         if in_flight == 0 {
-                            self.heard = Instant::now();
-                            self.oldest_since = self.heard;
+                            self.last_response_at = Instant::now();
+                            self.oldest_since = self.last_response_at;
                         }
                     }
                 }
                 flushed = link.writer.flush_piece(), if has_queued => {
                     flushed?;
                     if sends_next {
-                        self.heard = Instant::now();
+                        self.last_response_at = Instant::now();
                         // The first pieces prove nothing: they only fill the socket's buffer.
-                        let is_slow = self.heard > self.oldest_since + self.stall_min;
+                        let is_slow = self.last_response_at > self.oldest_since + self.stall_min;
                         self.dialer.slow_sends.fetch_add(is_slow.into(), Ordering::Relaxed);
                     }
                 }
@@ -357,7 +357,7 @@ mod tests {
         let (source, sink) = tokio::io::split(Box::new(ours) as Box<dyn Connection>);
         let mut reader = FrameReader::new(source, 1 << 10, Duration::from_mins(1));
         reader.trust(Duration::from_mins(1));
-        let welcome = ResponderIdentity { me: Peer::default(), cluster_id: 0 };
+        let responder = ResponderIdentity { me: Peer::default(), cluster_id: 0 };
         let identity = LocalIdentity {
             cluster: String::new(),
             group: 0,
@@ -368,7 +368,7 @@ mod tests {
         let dialer = Dialer::new(Arc::new(OsNet), Arc::new(identity), STALL);
         let mut lane =
             AppendClient::new(Arc::new(dialer), Peer::default(), ConnectionPurpose::Append, STALL);
-        lane.link = Some(PeerConnection { reader, writer: FrameWriter::new(sink), welcome });
+        lane.link = Some(PeerConnection { reader, writer: FrameWriter::new(sink), responder });
         (lane, theirs)
     }
 

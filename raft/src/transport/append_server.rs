@@ -43,7 +43,7 @@ pub(crate) struct ConnectionSlots {
 struct ConnectionSlot {
     /// Dropping it ends the newest connection.
     newest: oneshot::Sender<()>,
-    turn: Arc<tokio::sync::Mutex<()>>,
+    lock: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// A connection's ticket for its slot.
@@ -51,7 +51,7 @@ pub(crate) struct SlotTicket {
     /// Closes when a newer connection has arrived.
     superseded: oneshot::Receiver<()>,
     /// Locked while Raft may still have a request of this connection.
-    turn: Arc<tokio::sync::Mutex<()>>,
+    lock: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl SlotTicket {
@@ -67,11 +67,11 @@ impl ConnectionSlots {
         let (newest, superseded) = oneshot::channel();
         let mut slots = self.slots.lock().expect("no holder of this lock panics");
         // Remove unused slots, because peers may connect with any number of ids.
-        slots.retain(|_, slot| !slot.newest.is_closed() || Arc::strong_count(&slot.turn) > 1);
+        slots.retain(|_, slot| !slot.newest.is_closed() || Arc::strong_count(&slot.lock) > 1);
         let older = slots.remove(&(from, channel));
-        let turn = older.map(|slot| slot.turn).unwrap_or_default();
-        slots.insert((from, channel), ConnectionSlot { newest, turn: turn.clone() });
-        SlotTicket { superseded, turn }
+        let lock = older.map(|slot| slot.lock).unwrap_or_default();
+        slots.insert((from, channel), ConnectionSlot { newest, lock: lock.clone() });
+        SlotTicket { superseded, lock }
     }
 }
 
@@ -91,10 +91,10 @@ where
     F: FnOnce(stream::BoxStream<'static, AppendRequest>) -> R,
     R: Stream<Item = Option<AppendResult>> + Send,
 {
-    let SlotTicket { mut superseded, turn } = ticket;
+    let SlotTicket { mut superseded, lock } = ticket;
     let _turn = tokio::select! { biased;
         _ = &mut superseded => return Err(FrameError::Closed),
-        held = turn.lock_owned() => held,
+        held = lock.lock_owned() => held,
     };
     let capacity = usize::try_from(WINDOW).expect("the window is small");
     let (requests, mut taken) = mpsc::channel(capacity);

@@ -49,7 +49,7 @@ impl<'a> ConnectRace<'a> {
             tokio::select! { biased;
                 Some(connected) = self.under_way.next() => match connected {
                     Ok(connection) => return Ok(connection),
-                    Err(failure) => self.note(failure),
+                    Err(failure) => self.record_failure(failure),
                 },
                 () = sleep(HEAD_START), if self.untried.len() > 0 => {}
                 else => {
@@ -60,7 +60,7 @@ impl<'a> ConnectRace<'a> {
         }
     }
 
-    fn note(&mut self, failure: io::Error) {
+    fn record_failure(&mut self, failure: io::Error) {
         let is_refusal = |known: &io::Error| known.kind() == io::ErrorKind::ConnectionRefused;
         if self.failure.as_ref().is_none_or(is_refusal) {
             self.failure = Some(failure);

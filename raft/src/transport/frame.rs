@@ -182,7 +182,7 @@ impl FrameReader {
             }
             let is_partial = !self.buffer.is_empty();
             let timeout = if is_partial { FRAME_DEADLINE.min(self.idle) } else { self.idle };
-            self.make_room();
+            self.reserve_buffer();
             let read = self.source.read_buf(&mut self.buffer);
             match timeout_at(self.waits_since + timeout, read).await {
                 Err(_) if is_partial => return Err(FrameError::Stalled),
@@ -196,17 +196,17 @@ impl FrameReader {
     }
 
     /// Makes room for the next read. The buffer has no whole frame, and a length in it is within the limit.
-    fn make_room(&mut self) {
+    fn reserve_buffer(&mut self) {
         let arrived = self.buffer.len();
         let length = self.buffer.first_chunk::<LENGTH_BYTES>().copied().map(u32::from_le_bytes);
         let missing = length.map_or(0, |length| LENGTH_BYTES + length as usize - arrived);
-        let wanted = missing.min(AHEAD_BYTES_MAX.max(3 * arrived)) + TAIL_BYTES;
-        let wanted = wanted.max(READ_BYTES.saturating_sub(arrived));
+        let needed = missing.min(AHEAD_BYTES_MAX.max(3 * arrived)) + TAIL_BYTES;
+        let needed = needed.max(READ_BYTES.saturating_sub(arrived));
         // Earlier frames may still share the buffer. Then its rest is used before another one is allocated.
-        if !self.buffer.try_reclaim(wanted)
+        if !self.buffer.try_reclaim(needed)
             && self.buffer.capacity() - arrived < missing.clamp(TAIL_BYTES / 4, READ_BYTES)
         {
-            self.buffer.reserve(wanted);
+            self.buffer.reserve(needed);
         }
     }
 
@@ -447,7 +447,7 @@ mod tests {
         let bytes = written(|writer| writer.queue_raw(FrameKind::Call, 1, b"xy").unwrap()).await;
         let mut reader = reader(&bytes, 2).await;
         let kept = reader.next().await.unwrap();
-        reader.make_room();
+        reader.reserve_buffer();
         assert_eq!(reader.buffer.as_ptr(), kept.body.as_ptr_range().end);
     }
 

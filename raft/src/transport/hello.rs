@@ -127,15 +127,15 @@ pub(crate) enum HelloError {
     Version(u16),
     #[error(transparent)]
     Decode(#[from] codec::DecodeError),
-    #[error("it calls itself {said:?}, but its certificate is that of {proved:?}")]
-    Impostor { said: String, proved: String },
+    #[error("it calls itself {claimed:?}, but its certificate is that of {proved:?}")]
+    Impostor { claimed: String, proved: String },
 }
 
 /// Checks that a peer has introduced itself with the label that it proved to have, if any; see [`crate::Net::proved_label`].
 pub(crate) fn check_label(peer: &Peer, proved: Option<&String>) -> Result<(), HelloError> {
     match proved.filter(|proved| **proved != peer.label) {
         Some(proved) => {
-            Err(HelloError::Impostor { said: peer.label.clone(), proved: proved.clone() })
+            Err(HelloError::Impostor { claimed: peer.label.clone(), proved: proved.clone() })
         }
         None => Ok(()),
     }

@@ -28,7 +28,7 @@ impl LeaderContacts {
     }
 
     /// Records an append or heartbeat from a peer.
-    pub(crate) fn note(&self, from: PeerId, now: Instant) {
+    pub(crate) fn record(&self, from: PeerId, now: Instant) {
         let earlier = self.latest.send_replace(Some((from, now)));
         if earlier.is_some_and(|(peer, _)| peer != from) {
             *self.before.lock().expect("nothing panics while it is locked") = earlier;
@@ -51,14 +51,14 @@ mod tests {
 
     #[test]
     fn the_leader_before_the_latest_is_remembered() {
-        let (heard, now) = (LeaderContacts::new(), Instant::now());
+        let (leader_contacts, now) = (LeaderContacts::new(), Instant::now());
         let later = now + Duration::from_millis(5);
-        heard.note(1, now);
-        assert_eq!((heard.last_of(1), heard.last_of(2)), (Some(now), None));
-        heard.note(2, later);
-        heard.note(2, later + Duration::from_millis(1));
-        assert_eq!(heard.last_of(1), Some(now));
-        assert_eq!(heard.last_of(2), Some(later + Duration::from_millis(1)));
-        assert_eq!(heard.latest().borrow().map(|(from, _)| from), Some(2));
+        leader_contacts.record(1, now);
+        assert_eq!((leader_contacts.last_of(1), leader_contacts.last_of(2)), (Some(now), None));
+        leader_contacts.record(2, later);
+        leader_contacts.record(2, later + Duration::from_millis(1));
+        assert_eq!(leader_contacts.last_of(1), Some(now));
+        assert_eq!(leader_contacts.last_of(2), Some(later + Duration::from_millis(1)));
+        assert_eq!(leader_contacts.latest().borrow().map(|(from, _)| from), Some(2));
     }
 }

@@ -47,12 +47,12 @@ pub(crate) struct PeerConnection {
     pub(crate) reader: FrameReader,
     pub(crate) writer: FrameWriter,
     /// The other side's identity, as it stated it.
-    pub(crate) welcome: ResponderIdentity,
+    pub(crate) responder: ResponderIdentity,
 }
 
 impl std::fmt::Debug for PeerConnection {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.debug_struct("Link").field("welcome", &self.welcome).finish_non_exhaustive()
+        formatter.debug_struct("Link").field("welcome", &self.responder).finish_non_exhaustive()
     }
 }
 
@@ -80,7 +80,7 @@ pub(crate) enum DialError {
 
 impl DialError {
     /// The reason why the network doesn't trust the peer, if that is the error.
-    pub(crate) fn distrust(&self) -> Option<TrustError> {
+    pub(crate) fn trust_error(&self) -> Option<TrustError> {
         let (Self::Io(error) | Self::Frame(FrameError::Io(error))) = self else { return None };
         error.get_ref()?.downcast_ref().cloned()
     }
@@ -104,7 +104,7 @@ pub(crate) struct Dialer {
     pub(crate) identity: Arc<LocalIdentity>,
     /// The timeout for a connection attempt.
     pub(crate) deadline: Duration,
-    pub(crate) distance: Arc<RoundTripTimes>,
+    pub(crate) round_trips: Arc<RoundTripTimes>,
     pub(crate) spares: SpareConnections,
     pub(crate) moved: MovedPeers,
     pub(crate) fence: Arc<Fence>,
@@ -132,9 +132,9 @@ impl LocalIdentity {
 impl Dialer {
     /// Creates a dialer whose connection attempts time out after `deadline`.
     pub(crate) fn new(net: Arc<dyn Net>, identity: Arc<LocalIdentity>, deadline: Duration) -> Self {
-        let (distance, spares, moved, fence, slow_sends) = Default::default();
+        let (round_trips, spares, moved, fence, slow_sends) = Default::default();
         let names = AddressCache::new(net.clone());
-        Self { net, names, identity, deadline, distance, spares, moved, fence, slow_sends }
+        Self { net, names, identity, deadline, round_trips, spares, moved, fence, slow_sends }
     }
 
     /// Connects to `peer` for one purpose. If the peer's id is 0, it is identified only by its address, and by its
@@ -220,7 +220,7 @@ impl Dialer {
                 continue;
             }
             if peer.id != 0 && failure.is_wrong_node() {
-                self.names.note_wrong_node(&address);
+                self.names.record_wrong_node(&address);
             }
             match timeout_at(greeted_by, ways.next()).await {
                 Ok(Ok(next)) => connection = next,
@@ -270,8 +270,8 @@ impl Dialer {
         let hello = hello.to_body(self.identity.log_version.announced());
         let proved = self.net.proved_label(&*connection);
         let link = greet(connection, self.net.hello_id(), hello).await?;
-        check_label(&link.welcome.me, proved.get())?;
-        let found = link.welcome.me.id;
+        check_label(&link.responder.me, proved.get())?;
+        let found = link.responder.me.id;
         // If several nodes share a name, its first address may be this node's own. A search for other nodes must then
         // continue with the next address.
         let is_anybody = peer.id == 0 && peer.label.is_empty();
@@ -303,9 +303,9 @@ async fn greet(
     }
     match crate::codec::decode(&frame.body).map_err(|_| DialError::NotRaft)? {
         HelloReply::Refused(refusal) => Err(DialError::Refused(refusal)),
-        HelloReply::Welcome(welcome) => {
+        HelloReply::Welcome(responder) => {
             reader.trust(SERVER_IDLE);
-            Ok(PeerConnection { reader, writer, welcome })
+            Ok(PeerConnection { reader, writer, responder })
         }
     }
 }

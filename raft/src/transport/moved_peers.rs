@@ -60,7 +60,7 @@ pub(crate) async fn recheck(dialer: &Dialer, peers: &[Peer]) {
 /// Returns the id of the node of this cluster that responds at an address.
 async fn id_at(dialer: &Dialer, address: &str) -> Option<PeerId> {
     let anybody = Peer { address: address.to_owned(), ..Peer::default() };
-    let welcome = dialer.dial(&anybody, ConnectionPurpose::Bootstrap).await.ok()?.welcome;
+    let welcome = dialer.dial(&anybody, ConnectionPurpose::Bootstrap).await.ok()?.responder;
     (welcome.cluster_id == dialer.identity.cluster_id()).then_some(welcome.me.id)
 }
 

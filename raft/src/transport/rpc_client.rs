@@ -63,7 +63,7 @@ pub(crate) struct RpcClient {
     dialer: Arc<Dialer>,
     /// The queues of the connections, or `None` after they were closed.
     open: Mutex<Option<PeerRequestQueues>>,
-    strangers: Arc<Mutex<RejectedAddresses>>,
+    unexpected_responders: Arc<Mutex<RejectedAddresses>>,
 }
 
 /// The addresses where an HTTP server or a distrusted peer responded, and when each last did.
@@ -79,12 +79,16 @@ impl std::fmt::Debug for RpcClient {
 
 impl RpcClient {
     pub(crate) fn new(dialer: Arc<Dialer>) -> Self {
-        Self { dialer, open: Mutex::new(Some(PeerRequestQueues::new())), strangers: Arc::default() }
+        Self {
+            dialer,
+            open: Mutex::new(Some(PeerRequestQueues::new())),
+            unexpected_responders: Arc::default(),
+        }
     }
 
     /// Returns what responded recently instead of a peer: an HTTP server, or a node that isn't trusted or has another cluster name.
-    pub(crate) fn stranger(&self) -> Option<Obstacle> {
-        let strangers = self.strangers.lock().expect("no holder of this lock panics");
+    pub(crate) fn unexpected_responder(&self) -> Option<Obstacle> {
+        let strangers = self.unexpected_responders.lock().expect("no holder of this lock panics");
         let lately = strangers.values().find(|(_, at)| at.elapsed() < STRANGER_KNOWN_FOR);
         lately.map(|(obstacle, _)| obstacle.clone())
     }
@@ -95,7 +99,7 @@ impl RpcClient {
     }
 
     /// Sends a request to `peer` and waits for the response until `deadline`.
-    pub(crate) async fn ask(
+    pub(crate) async fn send_request(
         &self,
         peer: &Peer,
         channel: ConnectionPurpose,
@@ -104,11 +108,11 @@ impl RpcClient {
         deadline: Instant,
     ) -> Result<Bytes, CallError> {
         let state = Arc::new(AtomicU8::new(QUEUED));
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         let request = Request { kind, body, deadline, state: state.clone(), reply };
         self.enqueue(peer, channel, request)?;
-        match timeout_at(deadline, answer).await {
-            Ok(Ok(answer)) => answer,
+        match timeout_at(deadline, response).await {
+            Ok(Ok(response)) => response,
             // The connection's task has ended, or the time is up.
             Ok(Err(_)) | Err(_) => Err(withdraw(&state)),
         }
@@ -135,7 +139,7 @@ impl RpcClient {
         queue.try_send(request).map_err(|_| CallError::Unreachable)?;
         open.insert(key, queue);
         // This doesn't need `consensus::spawn`, because it never calls openraft, and the caller may not have a seed.
-        let strangers = self.strangers.clone();
+        let strangers = self.unexpected_responders.clone();
         tokio::spawn(run(self.dialer.clone(), peer.clone(), channel, requests, strangers));
         Ok(())
     }
@@ -168,7 +172,7 @@ async fn run(
         redial.on_dial();
         let mut waiting = vec![first];
         let dialling = dialer.dial_with_long_timeout(&peer, channel, || {});
-        let limit = dialer.deadline * dialer.distance.stretch();
+        let limit = dialer.deadline * dialer.round_trips.timeout_factor();
         let dialled = refusing(limit, &mut waiting, &mut requests, dialling).await;
         let mut link = match dialled {
             Ok(link) => link,
@@ -181,7 +185,7 @@ async fn run(
                     DialError::Refused(RefusalReason::Cluster { ours }) => {
                         Some(Obstacle::OtherName(address(), ours))
                     }
-                    _ => error.distrust().map(|reason| Obstacle::Distrusted(address(), reason)),
+                    _ => error.trust_error().map(|reason| Obstacle::Distrusted(address(), reason)),
                 };
                 if let Some(obstacle) = obstacle {
                     let mut known = strangers.lock().expect("no holder of this lock panics");
@@ -276,7 +280,7 @@ async fn serve(
         let check_at = if in_flight.is_empty() { used + CLIENT_IDLE } else { next_check };
         tokio::select! { biased;
             frame = link.reader.next() => {
-                answer(frame?, in_flight);
+                deliver_response(frame?, in_flight);
                 *has_answered = true;
                 received = Instant::now();
                 used = received;
@@ -332,7 +336,7 @@ fn take(link: &mut PeerConnection, request: Request, id: u64, in_flight: &mut In
     }
 }
 
-fn answer(frame: Frame, in_flight: &mut InFlight) {
+fn deliver_response(frame: Frame, in_flight: &mut InFlight) {
     let Some(sent) = in_flight.remove(&frame.id) else { return };
     let response = match frame.kind {
         FrameKind::Reply => Ok(frame.body),
@@ -362,8 +366,8 @@ mod tests {
         let (ours, theirs) = tokio::io::duplex(1 << 20);
         let (source, sink) = tokio::io::split(Box::new(ours) as Box<dyn crate::Connection>);
         let reader = FrameReader::new(source, 1 << 10, Duration::from_mins(1));
-        let welcome = ResponderIdentity { me: Peer::default(), cluster_id: 0 };
-        let link = PeerConnection { reader, writer: FrameWriter::new(sink), welcome };
+        let responder = ResponderIdentity { me: Peer::default(), cluster_id: 0 };
+        let link = PeerConnection { reader, writer: FrameWriter::new(sink), responder };
         (link, theirs)
     }
 

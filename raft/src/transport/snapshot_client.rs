@@ -81,13 +81,13 @@ pub(crate) async fn send(
     export: &Arc<SnapshotExport>,
 ) -> Result<SnapshotResponse, SendError> {
     let length = export.file.len;
-    let meta = codec::decode(&export.file.of.meta).map_err(FrameError::from)?;
+    let meta = codec::decode(&export.file.file.meta).map_err(FrameError::from)?;
     let mut link = dialer.dial(target, ConnectionPurpose::Snapshot).await?;
     let begin = SnapshotBegin { vote: vote.into(), meta, length };
     link.writer.queue(FrameKind::SnapshotBegin, 0, &begin)?;
     link.writer.flush().await?;
     let mut progress = SendProgress { sent: None, received: 0, length };
-    let mut heard = Instant::now();
+    let mut last_response_at = Instant::now();
     loop {
         if !dialer.fence.may_send() {
             return Err(FrameError::Closed.into());
@@ -103,7 +103,7 @@ pub(crate) async fn send(
         let PeerConnection { reader, writer, .. } = &mut link;
         tokio::select! { biased;
             frame = reader.next() => {
-                heard = Instant::now();
+                last_response_at = Instant::now();
                 let frame = match frame {
                     Err(error) if is_complete => return Err(SendError::Refused(error)),
                     Err(error) if progress.sent.is_none() => return Err(SendError::Declined(error)),
@@ -112,10 +112,10 @@ pub(crate) async fn send(
                 if let Some(response) = progress.take(&frame)? {
                     return Ok(response);
                 }
-                taken.note(target.id, progress.received, length);
+                taken.record(target.id, progress.received, length);
             }
             flushed = writer.flush(), if has_queued => flushed?,
-            () = sleep_until(heard + timeout) => return Err(FrameError::Stalled.into()),
+            () = sleep_until(last_response_at + timeout) => return Err(FrameError::Stalled.into()),
         }
     }
 }

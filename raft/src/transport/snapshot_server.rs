@@ -70,8 +70,9 @@ impl SnapshotServer {
         mut reader: FrameReader,
         mut writer: FrameWriter,
     ) -> Result<(), FrameError> {
-        let received =
-            |partial: &Option<PartialSnapshot>| partial.as_ref().map(|it| it.incoming.received());
+        let received = |partial: &Option<PartialSnapshot>| {
+            partial.as_ref().map(|partial_snapshot| partial_snapshot.incoming.received())
+        };
         let before = received(&*self.partial.lock().await);
         let served = self.receive(from, &mut reader, &mut writer).await;
         drop((reader, writer));

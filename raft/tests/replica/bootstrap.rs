@@ -294,7 +294,7 @@ async fn fresh_nodes_of_one_name_say_so() {
     }
     eventually("each knows of another", || {
         nodes.iter().all(|node| {
-            let namesake = node.replica().namesake();
+            let namesake = node.replica().peer_with_same_label();
             namesake.is_some_and(|other| other.address != node.options.advertise)
         })
     })

@@ -125,7 +125,7 @@ async fn one_needs_a_snapshot_of(value: &str) -> (Vec<Node>, usize, Range<u64>) 
     converged(&nodes, last.index).await;
     purged(&nodes).await;
     // A leader keeps the entries that it tries to send to a silent follower. The next leader has purged them.
-    assert!(nodes[first].replica().hand_over(TIMEOUT).await);
+    assert!(nodes[first].replica().transfer_leadership(TIMEOUT).await);
     (nodes, late, old.index..last.index)
 }
 
@@ -137,7 +137,8 @@ async fn a_follower_that_cannot_read_a_snapshot_stops_and_keeps_its_own() {
     let own = snapshots(&nodes[late]);
     nodes[late].start().await;
     eventually("it has stopped", || nodes[late].status().failure.is_some()).await;
-    let (applied, writes) = nodes[late].replica().look_at_index(|register| register.writes);
+    let (applied, writes) =
+        nodes[late].replica().read_machine_with_index(|register| register.writes);
     assert_eq!(writes, 0, "this is the stand-in");
     assert!(missed.contains(&applied), "{applied} is not in {missed:?}");
     nodes[late].stop().await;
@@ -159,19 +160,20 @@ async fn a_term_is_not_shown_before_it_is_stored() {
     let gate = SLOW_GATE.lock().await;
     nodes[late].start().await;
     let follower = nodes[late].replica();
-    eventually("it reads the snapshot", || follower.look(|register| register.writes == 0)).await;
+    eventually("it reads the snapshot", || follower.read_machine(|register| register.writes == 0))
+        .await;
 
     let term = nodes[next].status().term;
     eventually("it shows the leader's term", || follower.stored_status().term == term).await;
-    assert!(nodes[next].replica().hand_over(TIMEOUT).await);
+    assert!(nodes[next].replica().transfer_leadership(TIMEOUT).await);
     eventually("it hears of the next term", || follower.status_now().term > term).await;
-    let shown = follower.stored_status();
-    assert_eq!((shown.term, shown.leader), (term, None));
+    let status = follower.stored_status();
+    assert_eq!((status.term, status.leader), (term, None));
 
     drop(gate);
     eventually("it shows the next term and its leader", || {
-        let shown = follower.stored_status();
-        shown.term > term && shown.leader.is_some()
+        let status = follower.stored_status();
+        status.term > term && status.leader.is_some()
     })
     .await;
 }

@@ -141,7 +141,7 @@ impl Node {
     }
 
     pub(crate) fn register(&self) -> Register {
-        self.replica().look(Clone::clone)
+        self.replica().read_machine(Clone::clone)
     }
 }
 

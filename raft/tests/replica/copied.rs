@@ -36,7 +36,7 @@ async fn a_cluster_that_begins_with_a_copy_has_it_everywhere_and_after_a_restart
     second.start().await;
     let mut nodes = [first, second];
     leader(&nodes[..1]).await;
-    assert_eq!(nodes[0].replica().look(Register::clone), copied());
+    assert_eq!(nodes[0].replica().read_machine(Register::clone), copied());
     change(&nodes[..1], &add(&nodes[1])).await.unwrap();
     let written = write(&nodes, "since then").await;
     assert_eq!(written.writes, 8);
@@ -46,7 +46,7 @@ async fn a_cluster_that_begins_with_a_copy_has_it_everywhere_and_after_a_restart
         node.start().await;
     }
     eventually("both have all again", || {
-        nodes.iter().all(|node| node.replica().look(|register| register.writes == 8))
+        nodes.iter().all(|node| node.replica().read_machine(|register| register.writes == 8))
     })
     .await;
 }
@@ -63,7 +63,7 @@ async fn a_copy_goes_into_an_empty_directory_alone_and_whole() {
     let twice = begin(&node, |_| unreachable!("a node is there"));
     assert!(matches!(twice, Err(OpenError::WrongDirectory { .. })), "{twice:?}");
     node.start().await;
-    eventually("it leads", || node.replica().look(Register::clone) == copied()).await;
+    eventually("it leads", || node.replica().read_machine(Register::clone) == copied()).await;
     let running = begin(&node, |_| unreachable!("a node runs there"));
     assert!(matches!(running, Err(OpenError::Locked { .. })), "{running:?}");
 }

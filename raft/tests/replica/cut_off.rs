@@ -159,7 +159,7 @@ async fn a_failed_hand_over_is_undone(time_limit: Duration) {
         // One of the two followers hangs. In half the cases it is the chosen successor.
         let hangs = (at + 1) % 3;
         cables[hangs].set_cut(true);
-        let handed = nodes[at].replica().hand_over(Duration::from_millis(60));
+        let handed = nodes[at].replica().transfer_leadership(Duration::from_millis(60));
         let handed = timeout(time_limit, handed).await == Ok(true);
         let leads_anew = |node: &Node| {
             let status = node.status();

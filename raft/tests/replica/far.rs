@@ -163,7 +163,7 @@ async fn a_far_leader_hands_over_in_one_term() {
         let at = wired.leader().await;
         let (to, term) = ((at + 1) % 3, wired.nodes[at].status().term);
         let label = &wired.nodes[to].options.label;
-        assert_eq!(wired.nodes[at].replica().hand_over_to(label, ms(700)).await, Ok(()));
+        assert_eq!(wired.nodes[at].replica().transfer_leadership_to(label, ms(700)).await, Ok(()));
         assert_eq!((wired.leader().await, wired.terms()), (to, vec![term + 1; 3]));
     }
 }
@@ -184,7 +184,11 @@ async fn a_busy_leader_hands_over_to_the_one_far_voter() {
     let wired = MemoryCluster::start_over(3, change, over).await;
     sleep(Duration::from_secs(5)).await;
     let label = |at: usize| wired.nodes[at].options.label.as_str();
-    wired.nodes[wired.leader().await].replica().hand_over_to(label(1), TIMEOUT).await.unwrap();
+    wired.nodes[wired.leader().await]
+        .replica()
+        .transfer_leadership_to(label(1), TIMEOUT)
+        .await
+        .unwrap();
     assert_eq!(wired.leader().await, 1);
     let (leader, term) = (wired.nodes[1].replica(), wired.nodes[1].status().term);
     let writing = async {
@@ -195,7 +199,7 @@ async fn a_busy_leader_hands_over_to_the_one_far_voter() {
     };
     let handing = async {
         sleep(ms(1000)).await;
-        leader.hand_over_to(label(0), ms(700)).await
+        leader.transfer_leadership_to(label(0), ms(700)).await
     };
     assert_eq!(
         tokio::select! { handed = handing => handed, () = writing => unreachable!() },

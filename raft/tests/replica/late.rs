@@ -59,8 +59,8 @@ impl Net for SlowHelloNet {
                 let (ours, _) = tokio::io::duplex(1);
                 return Ok(Box::new(ours) as Box<dyn Connection>);
             }
-            let answers = Box::pin(sleep(LATE));
-            Ok(Box::new(DelayedConnection { inner, answers }) as Box<dyn Connection>)
+            let responses = Box::pin(sleep(LATE));
+            Ok(Box::new(DelayedConnection { inner, answers: responses }) as Box<dyn Connection>)
         })
     }
 

@@ -38,7 +38,7 @@ async fn late_responses_confirm_no_read_at_a_leader_that_was_replaced() {
     for follower in [heir, voter] {
         wired.set(old, follower, LinkState::Held);
     }
-    wired.nodes[voter].replica().stand_aside(true);
+    wired.nodes[voter].replica().pause_candidacy(true);
     wired.successor(&[heir]).await;
     let after = wired.nodes[heir].replica().propose("after".into()).await.unwrap();
 

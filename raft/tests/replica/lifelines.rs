@@ -199,8 +199,8 @@ async fn a_false_witness_changes_nothing() {
     let (terms, label) = (wired.terms(), wired.nodes[at].options.label.clone());
     for _ in 0..2_000 {
         for node in &wired.nodes {
-            node.replica().witness(&label);
-            node.replica().witness("nobody");
+            node.replica().report_suspicion(&label);
+            node.replica().report_suspicion("nobody");
         }
         sleep(Duration::from_millis(5)).await;
     }
@@ -219,13 +219,13 @@ async fn a_witness_shortens_the_silence_of_a_leader_that_hangs() {
     sleep(Duration::from_secs(10)).await;
     assert_eq!(wired.nodes[at].status().role, Role::Leader);
     let label = wired.nodes[at].options.label.clone();
-    wired.nodes[others(at)[0]].replica().witness(&label);
+    wired.nodes[others(at)[0]].replica().report_suspicion(&label);
     sleep(Duration::from_secs(5)).await;
     assert!(
         others(at).iter().all(|other| wired.nodes[*other].status().early_election.is_none()),
         "one alone"
     );
-    wired.nodes[others(at)[1]].replica().witness(&label);
+    wired.nodes[others(at)[1]].replica().report_suspicion(&label);
     let (_, took, suspicion) = wired.successor(&others(at)).await;
     assert!(matches!(suspicion, Some(SuspicionReason::Silent { .. })), "{suspicion:?}");
     assert!(took < Duration::from_millis(300), "{took:?}");
@@ -285,7 +285,7 @@ async fn switched_off_the_timers_decide() {
     })
     .await;
     let at = wired.leader().await;
-    wired.nodes[at].replica().witness("nobody");
+    wired.nodes[at].replica().report_suspicion("nobody");
     wired.nodes[at].stop().await;
     let (_, took, suspicion) = wired.successor(&others(at)).await;
     assert_eq!(suspicion, None);
@@ -321,7 +321,7 @@ async fn over_tcp_a_leader_whose_process_is_gone_is_replaced_without_its_timers(
     // If a leader has never answered a ping, only the timers can replace it, and here they would take
     // minutes.
     let all_are_heard =
-        |node: &Node| node.replica().lifelines().is_some_and(|heard| heard.len() == 2);
+        |node: &Node| node.replica().lifelines().is_some_and(|received| received.len() == 2);
     eventually("each hears both others", || nodes.iter().all(all_are_heard)).await;
     nodes[at].stop().await;
     let new = leader(&nodes).await;

@@ -27,7 +27,7 @@ async fn a_follower_catches_up_with_one_snapshot_under_writes_at_half_its_links_
     // A leader keeps the entries that it tries to send to a silent follower. The next leader has purged them.
     let replica = cluster.nodes[leader].replica().clone();
     replica.snapshot().await.unwrap();
-    assert!(cluster.nodes[first].replica().hand_over(TIMEOUT).await);
+    assert!(cluster.nodes[first].replica().transfer_leadership(TIMEOUT).await);
     cluster.set(leader, late, LinkState::Slow);
     cluster.nodes[late].start().await;
     eventually("a snapshot is sent", || !replica.transfers().is_empty()).await;
@@ -61,7 +61,8 @@ async fn a_large_entry_on_a_slow_link_is_progress() {
         assert!(samples.len() < 20, "it was never committed");
     }
     assert!(
-        samples.len() > 3 && samples.iter().all(|it| it.waiting_bytes.is_some()),
+        samples.len() > 3
+            && samples.iter().all(|stage_progress| stage_progress.waiting_bytes.is_some()),
         "{samples:?}"
     );
     assert!(samples.windows(2).all(|pair| pair[0].done != pair[1].done), "{samples:?}");

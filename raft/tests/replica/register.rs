@@ -67,7 +67,7 @@ impl StateMachine for Register {
         out.write_all(&image.value)
     }
 
-    fn stand_in(&self) -> Self {
+    fn placeholder(&self) -> Self {
         Self::default()
     }
 

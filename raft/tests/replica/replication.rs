@@ -134,10 +134,13 @@ async fn leadership_is_handed_to_a_caught_up_voter() {
     let nodes = steady_three().await;
     write(&nodes, "x").await;
     let old = leader(&nodes).await;
-    assert!(nodes[old].replica().hand_over(TIMEOUT).await);
+    assert!(nodes[old].replica().transfer_leadership(TIMEOUT).await);
     let new = leader(&nodes).await;
     assert_ne!(new, old);
     assert_eq!(nodes[old].status().role, Role::Follower);
-    assert!(!nodes[old].replica().hand_over(Duration::from_secs(1)).await, "it does not lead");
+    assert!(
+        !nodes[old].replica().transfer_leadership(Duration::from_secs(1)).await,
+        "it does not lead"
+    );
     write(&nodes, "y").await;
 }

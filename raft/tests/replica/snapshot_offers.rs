@@ -103,7 +103,7 @@ impl StateMachine for LargeRegister {
         self.1.is_busy.load(SeqCst)
     }
 
-    fn stand_in(&self) -> Self {
+    fn placeholder(&self) -> Self {
         Self(Register::default(), self.1.clone())
     }
 
@@ -279,7 +279,7 @@ async fn one_behind_by(long_entries: usize) -> [Voter; 3] {
         first.replica().propose(vec![1; 1 << 20].into()).await.unwrap();
     }
     // A leader keeps the entries that it tries to send to a silent follower. The next leader has purged them.
-    assert!(first.replica().hand_over(TIMEOUT).await);
+    assert!(first.replica().transfer_leadership(TIMEOUT).await);
     eventually("the next leader", || next.leads()).await;
     [next, first, late]
 }

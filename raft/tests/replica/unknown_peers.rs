@@ -41,7 +41,7 @@ impl StateMachine for NewerRegister {
         Register::write(image, out)
     }
 
-    fn stand_in(&self) -> Self {
+    fn placeholder(&self) -> Self {
         Self(Register::default())
     }
 

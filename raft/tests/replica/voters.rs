@@ -264,7 +264,7 @@ async fn a_removal_that_would_leave_no_quorum_is_refused() {
     nodes[dead].stop().await;
     let label = nodes[alive].options.label.clone();
     let refused = change(&nodes, &remove(&label)).await;
-    assert_eq!(refused, Err(ChangeError::NoQuorum { heard: 1, voters: 2 }));
+    assert_eq!(refused, Err(ChangeError::NoQuorum { responsive: 1, voters: 2 }));
     let label = nodes[dead].options.label.clone();
     assert_eq!(change(&nodes, &remove(&label)).await, MADE);
     write(&nodes, "x").await;
@@ -293,16 +293,16 @@ async fn leadership_is_handed_to_the_voter_that_is_named() {
     let nodes = steady_three().await;
     write(&nodes, "x").await;
     let old = leader(&nodes).await;
-    let wanted = (old + 1) % 3;
-    let label = nodes[wanted].options.label.clone();
+    let expected = (old + 1) % 3;
+    let label = nodes[expected].options.label.clone();
     let replica = nodes[old].replica();
     eventually("it has all that is committed", || {
-        nodes[wanted].status().applied_index >= nodes[old].status().commit_index
+        nodes[expected].status().applied_index >= nodes[old].status().commit_index
     })
     .await;
-    replica.hand_over_to(&label, TIMEOUT).await.unwrap();
-    assert_eq!(leader(&nodes).await, wanted);
-    let refused = nodes[wanted].replica().hand_over_to("nobody", Duration::ZERO).await;
+    replica.transfer_leadership_to(&label, TIMEOUT).await.unwrap();
+    assert_eq!(leader(&nodes).await, expected);
+    let refused = nodes[expected].replica().transfer_leadership_to("nobody", Duration::ZERO).await;
     assert_eq!(refused, Err(ChangeError::NoSuchVoter { label: "nobody".to_owned() }));
 }
 
@@ -318,7 +318,7 @@ async fn a_transfer_on_slow_disks_takes_one_term() {
         let term = wired.nodes[at].status().term;
         let label = &wired.nodes[to].options.label;
         let (handed, _) =
-            tokio::join!(leader.hand_over_to(label, Duration::from_millis(700)), async {
+            tokio::join!(leader.transfer_leadership_to(label, Duration::from_millis(700)), async {
                 // Unless this commits first, the transfer begins before the successor has fsynced it.
                 is_only_successor || leader.propose("unsynced".into()).await.is_ok()
             });
@@ -339,10 +339,10 @@ async fn an_uncommitted_promotion_is_not_reported_as_done() {
     let (leader, add) = (&wired.nodes[at], add(&wired.nodes[fresh]));
     for (node, disk) in wired.nodes.iter().zip(&wired.disks) {
         disk.set_delay(Duration::from_millis(10));
-        node.replica().stand_aside(node.status().role != Role::Leader);
+        node.replica().pause_candidacy(node.status().role != Role::Leader);
     }
     let mut state = leader.replica().change_voters(add.clone()).unwrap();
-    let is_committing = |state: &ChangeState| matches!(state, ChangeState::Underway(it) if it.phase == ChangePhase::Committing);
+    let is_committing = |state: &ChangeState| matches!(state, ChangeState::Underway(change_progress) if change_progress.phase == ChangePhase::Committing);
     state.wait_for(is_committing).await.unwrap();
     wired.set_all(at, LinkState::Held);
     state.wait_for(|state| matches!(state, ChangeState::Ended(_))).await.unwrap();
@@ -525,7 +525,7 @@ async fn a_voter_whose_disk_was_set_back_gets_again_what_it_forgot() {
 /// Returns the problem that a node reports about a voter, if any.
 fn lag(at: &Node, label: &str) -> Option<LagReason> {
     let lagging = at.replica().lagging().borrow().clone();
-    lagging.into_iter().find(|it| it.voter.label == label).map(|it| it.lag)
+    lagging.into_iter().find(|lag| lag.voter.label == label).map(|lag| lag.lag)
 }
 
 // Situation: a follower comes back at another address. Claims: every node reports that. A change that names the
@@ -593,7 +593,7 @@ async fn leadership_is_not_handed_to_a_voter_that_does_not_answer() {
     let dead = (at + 1) % 3;
     nodes[dead].stop().await;
     let (term, label) = (nodes[at].status().term, nodes[dead].options.label.clone());
-    let refused = nodes[at].replica().hand_over_to(&label, TIMEOUT).await;
+    let refused = nodes[at].replica().transfer_leadership_to(&label, TIMEOUT).await;
     assert!(matches!(refused, Err(ChangeError::Unreachable { .. })), "{refused:?}");
     write(&nodes, "x").await;
     assert_eq!((leader(&nodes).await, nodes[at].status().term), (at, term));
@@ -622,7 +622,7 @@ async fn a_removal_that_the_present_voters_cannot_commit_is_refused() {
     let refused = change_at(&nodes[at], &gone).await;
     let is_refused = matches!(
         refused,
-        Err(ChangeError::NoQuorum { heard: 1, voters: 2 } | ChangeError::NotLeader { .. })
+        Err(ChangeError::NoQuorum { responsive: 1, voters: 2 } | ChangeError::NotLeader { .. })
     );
     assert!(is_refused, "{refused:?}");
     nodes[1 - at].start().await;
@@ -640,5 +640,5 @@ async fn the_only_follower_that_has_caught_up_is_not_removed() {
     write(&wired.nodes, &"x".repeat(8 << 20)).await;
     let label = wired.nodes[good].options.label.clone();
     let refused = change_at(&wired.nodes[at], &remove(&label)).await;
-    assert_eq!(refused, Err(ChangeError::NoQuorum { heard: 1, voters: 2 }));
+    assert_eq!(refused, Err(ChangeError::NoQuorum { responsive: 1, voters: 2 }));
 }

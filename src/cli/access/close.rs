@@ -53,6 +53,6 @@ fn report(response: &Answer<AccessResponse>) -> CommandOutput {
         json: response.body.clone(),
         items: None,
         plain: vec![done.to_owned()],
-        table: Table::of_pairs([("cluster", Cell::from(done))]),
+        table: Table::from_pairs([("cluster", Cell::from(done))]),
     }
 }

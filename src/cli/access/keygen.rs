@@ -48,9 +48,9 @@ impl KeygenArgs {
             text.insert_str(0, "# The cluster key. Only servers may have this file.\n");
         }
         let Some(file) = &self.file else {
-            let shown =
+            let text =
                 if style.is_json() { json!({ "keyring": text }).to_string() + "\n" } else { text };
-            print(&shown).map_err(|error| cannot_print(&error))?;
+            print(&text).map_err(|error| cannot_print(&error))?;
             return Ok(Exit::OK);
         };
         write(file, &text).map_err(|error| {
@@ -88,7 +88,7 @@ fn report(file: &Path, is_cluster_key: bool) -> CommandOutput {
         json: Bytes::from(json!({ "file": path }).to_string()),
         items: None,
         plain: vec![path.clone()],
-        table: Table::of_pairs([("written", path.into()), ("next", next.into())]),
+        table: Table::from_pairs([("written", path.into()), ("next", next.into())]),
     }
 }
 

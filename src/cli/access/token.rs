@@ -163,7 +163,7 @@ fn created(response: &Answer<CreateTokenResponse>) -> CommandOutput {
         json: response.body.clone(),
         items: None,
         plain: vec![secret.as_str().to_owned()],
-        table: Table::of_pairs([
+        table: Table::from_pairs([
             ("token", Cell::from(name)),
             ("secret", secret.as_str().into()),
             (
@@ -182,7 +182,7 @@ fn aws_key(response: &Answer<AwsKeyResponse>) -> CommandOutput {
         json: response.body.clone(),
         items: None,
         plain: variables.iter().map(|(name, value)| format!("{name}={value}")).collect(),
-        table: Table::of_pairs(variables.map(|(name, value)| (name, Cell::from(value.as_str())))),
+        table: Table::from_pairs(variables.map(|(name, value)| (name, Cell::from(value.as_str())))),
     }
 }
 
@@ -212,7 +212,10 @@ async fn repinned(session: &Session) -> Result<CommandOutput, Failure> {
         json: json!({ "secret": repinned, "changed": is_changed }).to_string().into(),
         items: None,
         plain: vec![repinned.as_str().to_owned()],
-        table: Table::of_pairs([("secret", Cell::from(repinned.as_str())), ("next", next.into())]),
+        table: Table::from_pairs([
+            ("secret", Cell::from(repinned.as_str())),
+            ("next", next.into()),
+        ]),
     })
 }
 
@@ -259,6 +262,6 @@ fn revoked(response: &Answer<RevokeTokenResponse>) -> CommandOutput {
         json: response.body.clone(),
         items: None,
         plain: vec![done.clone()],
-        table: Table::of_pairs([("token", Cell::from(name)), ("status", done.into())]),
+        table: Table::from_pairs([("token", Cell::from(name)), ("status", done.into())]),
     }
 }

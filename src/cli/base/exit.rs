@@ -37,7 +37,7 @@ impl Exit {
     pub const INTERRUPTED: Self = Self(130);
 
     /// Returns the exit code for an error of the API.
-    pub const fn of_code(code: Code) -> Self {
+    pub const fn from_code(code: Code) -> Self {
         match code {
             Code::InvalidJson | Code::InvalidArgument => Self::USAGE,
             Code::Unauthorized | Code::Forbidden => Self::DENIED,
@@ -61,25 +61,25 @@ impl Exit {
     }
 
     /// Returns the exit code for a failed call.
-    pub fn of_client_error(error: &ClientError) -> Self {
+    pub fn from_client_error(error: &ClientError) -> Self {
         match error {
-            ClientError::Api(error) => Self::of_code(error.code),
+            ClientError::Api(error) => Self::from_code(error.code),
             ClientError::Unreachable { .. } | ClientError::Unknown { .. } => Self::UNAVAILABLE,
             ClientError::BadAnswer { .. } => Self::FAILED,
         }
     }
 
     /// Returns the exit code for a job that the command waited for.
-    pub(crate) fn of_job(job: &wire::Job) -> Self {
+    pub(crate) fn from_job(job: &wire::Job) -> Self {
         if job.state.is_terminal() && !job.has_succeeded() {
             Self::JOB_FAILED
         } else {
-            Self::of_waited_for(job.state)
+            Self::from_waited_for(job.state)
         }
     }
 
     /// Returns the exit code for the state of a job that the command waited for.
-    pub const fn of_waited_for(state: JobState) -> Self {
+    pub const fn from_waited_for(state: JobState) -> Self {
         match state {
             JobState::Completed => Self::OK,
             JobState::Failed | JobState::Cancelled | JobState::Expired => Self::JOB_FAILED,
@@ -125,8 +125,8 @@ mod tests {
                 (_, 429 | 503 | 504) => Exit(5),
                 (_, status) => panic!("{status} is not in the contract"),
             };
-            assert_eq!(Exit::of_code(code), expected, "{code}");
-            assert_eq!(Exit::of_code(code) == Exit::UNAVAILABLE, code.is_retryable(), "{code}");
+            assert_eq!(Exit::from_code(code), expected, "{code}");
+            assert_eq!(Exit::from_code(code) == Exit::UNAVAILABLE, code.is_retryable(), "{code}");
         }
     }
 
@@ -157,18 +157,18 @@ mod tests {
             ClientError::Unreachable { addresses: String::new(), reason: String::new() };
         let unknown = ClientError::Unknown { reason: String::new() };
         let api = ClientError::Api(Box::new(ApiError::new(Code::NotFound, "")));
-        assert_eq!(Exit::of_client_error(&unreachable), Exit::UNAVAILABLE);
-        assert_eq!(Exit::of_client_error(&unknown), Exit::UNAVAILABLE);
-        assert_eq!(Exit::of_client_error(&api), Exit::NOT_FOUND);
+        assert_eq!(Exit::from_client_error(&unreachable), Exit::UNAVAILABLE);
+        assert_eq!(Exit::from_client_error(&unknown), Exit::UNAVAILABLE);
+        assert_eq!(Exit::from_client_error(&api), Exit::NOT_FOUND);
         assert_eq!(applied(&unreachable), Applied::No);
         assert_eq!(applied(&unknown), Applied::Unknown);
     }
 
     #[test]
     fn a_job_that_was_waited_for_decides_how_the_waiting_ends() {
-        assert_eq!(Exit::of_waited_for(JobState::Completed), Exit(0));
-        assert_eq!(Exit::of_waited_for(JobState::Failed), Exit(7));
-        assert_eq!(Exit::of_waited_for(JobState::Cancelled), Exit(7));
-        assert_eq!(Exit::of_waited_for(JobState::Running), Exit(5), "the time was up");
+        assert_eq!(Exit::from_waited_for(JobState::Completed), Exit(0));
+        assert_eq!(Exit::from_waited_for(JobState::Failed), Exit(7));
+        assert_eq!(Exit::from_waited_for(JobState::Cancelled), Exit(7));
+        assert_eq!(Exit::from_waited_for(JobState::Running), Exit(5), "the time was up");
     }
 }

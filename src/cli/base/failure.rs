@@ -91,9 +91,9 @@ impl Failure {
 
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Self {
-        let exit = Exit::of_client_error(&error);
+        let exit = Exit::from_client_error(&error);
         let code = match &error {
-            ClientError::Api(error) => return Self::of_refusal(exit, error),
+            ClientError::Api(error) => return Self::from_refusal(exit, error),
             ClientError::Unreachable { .. } => "unreachable",
             ClientError::Unknown { .. } => "outcome_unknown",
             ClientError::BadAnswer { .. } => "bad_answer",
@@ -111,7 +111,7 @@ impl From<ClientError> for Failure {
 }
 
 impl Failure {
-    fn of_refusal(exit: Exit, error: &ApiError) -> Self {
+    fn from_refusal(exit: Exit, error: &ApiError) -> Self {
         let body = ErrorBody {
             error: error.error.clone(),
             code: error.code.to_string(),

@@ -66,13 +66,13 @@ pub(crate) fn other_owner(path: &Path) -> Option<String> {
 /// that the server would lose.
 pub(crate) fn advice_for_denied(directory: &Path) -> String {
     let (found, own) = (nearest(directory), user(geteuid().as_raw()));
-    let shown = directory.display();
+    let displayed = directory.display();
     if directory.exists() {
         return match first_denied(directory).and_then(|denied| other_owner(&denied)) {
             Some(owner) => {
-                format!("{owner}. Start it as the owner, or run `sudo chown -R {own} {shown}`")
+                format!("{owner}. Start it as the owner, or run `sudo chown -R {own} {displayed}`")
             }
-            None => format!("let the owner read and write it: `chmod -R u+rwX {shown}`"),
+            None => format!("let the owner read and write it: `chmod -R u+rwX {displayed}`"),
         };
     }
     let owner = other_owner(directory).map(|owner| owner + ". ").unwrap_or_default();
@@ -116,11 +116,17 @@ pub(crate) struct DirectoryOwner {
 
 impl DirectoryOwner {
     /// Checks the path before anything is created. Returns `None` unless root works in another user's folder.
-    pub(crate) fn of(directory: &Path) -> Option<Self> {
-        let (directory, place) = (path::absolute(directory).ok()?, nearest(directory));
-        let (metadata, known) = (place.metadata().ok()?, entries(&place).ok()?);
+    pub(crate) fn from_directory(directory: &Path) -> Option<Self> {
+        let (directory, ancestor) = (path::absolute(directory).ok()?, nearest(directory));
+        let (metadata, known) = (ancestor.metadata().ok()?, entries(&ancestor).ok()?);
         let (user, group) = (metadata.uid(), metadata.gid());
-        (geteuid().is_root() && user != 0).then_some(Self { place, known, directory, user, group })
+        (geteuid().is_root() && user != 0).then_some(Self {
+            place: ancestor,
+            known,
+            directory,
+            user,
+            group,
+        })
     }
 
     /// Gives the user what was made since.
@@ -134,14 +140,14 @@ impl DirectoryOwner {
         let all = entries(&self.place)?;
         all.iter()
             .filter(|path| is_ours(path) && is_made(path))
-            .try_for_each(|path| self.give(path))
+            .try_for_each(|path| self.chown_tree(path))
     }
 
     /// Follows no links. A folder comes after its contents, so that the user can't change them meanwhile.
-    fn give(&self, path: &Path) -> io::Result<()> {
+    fn chown_tree(&self, path: &Path) -> io::Result<()> {
         let metadata = path.symlink_metadata()?;
         if metadata.is_dir() {
-            entries(path)?.iter().try_for_each(|entry| self.give(entry))?;
+            entries(path)?.iter().try_for_each(|entry| self.chown_tree(entry))?;
         }
         if metadata.uid() == 0 && (metadata.is_dir() || metadata.nlink() == 1) {
             lchown(path, Some(self.user), Some(self.group))?;

@@ -29,7 +29,7 @@ use super::restore::{scratch_file, verify};
 use crate::cli::{
     base::{Exit, Failure, files::is_stream, signals::Signals},
     output::report::{CommandOutput, OutputStyle, Table, cannot_print, print_stderr, readable},
-    server::{SystemInterfaces, running::of_open_error},
+    server::{SystemInterfaces, running::open_failure},
     session::Session,
 };
 
@@ -136,9 +136,9 @@ impl BackupArgs {
         let scratch = scratch_file(&folder).map_err(|error| cannot_write(&folder, &error))?;
         let queue = OfflineQueue::read(data_dir, scratch).map_err(|error| match error {
             raft::OpenError::Io { .. } => Failure::new(Exit::FAILED, "io", error.to_string()),
-            raft::OpenError::Locked { .. } => of_open_error(&OpenError::Raft(error), data_dir)
-                .map_message(|it| format!("{it}: stop the server, or leave out --data-dir")),
-            error => of_open_error(&OpenError::Raft(error), data_dir),
+            raft::OpenError::Locked { .. } => open_failure(&OpenError::Raft(error), data_dir)
+                .map_message(|text| format!("{text}: stop the server, or leave out --data-dir")),
+            error => open_failure(&OpenError::Raft(error), data_dir),
         })?;
         let SalvageReport { snapshot_index, last_index, warnings } = &queue.report;
         let Some(last) = last_index else {
@@ -161,7 +161,10 @@ impl BackupArgs {
         for warning in warnings {
             print_stderr(&format!("warning: {warning}\n"));
         }
-        if is_file && !warnings.is_empty() && self.file.metadata().is_ok_and(|it| it.len() > 0) {
+        if is_file
+            && !warnings.is_empty()
+            && self.file.metadata().is_ok_and(|metadata| metadata.len() > 0)
+        {
             let file = self.file.display();
             return Err(Failure::usage(format!(
                 "{file} exists, and may have more jobs than this damaged directory: name a new FILE"
@@ -196,7 +199,7 @@ impl BackupArgs {
             let stream = OpenOptions::new().write(true).open(&self.file).await;
             source.copy(&mut stream.map_err(cannot_write)?, cannot_write).await?
         } else {
-            let (mut signals, partial) = (Signals::new()?, PartialFile::of(&self.file));
+            let (mut signals, partial) = (Signals::new()?, PartialFile::from_file(&self.file));
             // After a signal the partial file is removed: it may be large, and nothing else would find it.
             tokio::select! {
                 biased;
@@ -246,10 +249,10 @@ enum Source {
 impl Source {
     async fn next(&mut self) -> Option<Result<Bytes, Failure>> {
         Some(match self {
-            Self::Server(download) => download.next().await?.map_err(broken_off),
-            Self::Directory(backup) => {
-                poll_fn(|context| backup.poll_piece(context)).await?.map_err(|it| cannot_read(&it))
-            }
+            Self::Server(download) => download.next().await?.map_err(interrupted_download),
+            Self::Directory(backup) => poll_fn(|context| backup.poll_piece(context))
+                .await?
+                .map_err(|error| cannot_read(&error)),
         })
     }
 
@@ -281,7 +284,7 @@ impl Source {
 }
 
 /// Describes a download that ended early. Its server was reachable, whatever the client's error says.
-fn broken_off(error: ClientError) -> Failure {
+fn interrupted_download(error: ClientError) -> Failure {
     let ClientError::Unreachable { addresses, reason } = &error else { return error.into() };
     let message = format!("the backup from {addresses} is incomplete: {reason}");
     Failure::from(error).map_message(|_| message)
@@ -309,7 +312,7 @@ struct PartialFile<'file> {
 }
 
 impl<'file> PartialFile<'file> {
-    fn of(file: &'file Path) -> Self {
+    fn from_file(file: &'file Path) -> Self {
         let mut path = file.as_os_str().to_owned();
         path.push(format!(".{}.partial", Ulid::generate()));
         Self { file, path: path.into() }
@@ -402,7 +405,7 @@ fn report(
         rows.push(("status", "verified: this build can restore it".into()));
         format!("{jobs} {}", rev.0)
     };
-    let (json, table) = (Bytes::from(json.to_string()), Table::of_pairs(rows));
+    let (json, table) = (Bytes::from(json.to_string()), Table::from_pairs(rows));
     CommandOutput { json, items: None, plain: vec![plain], table }
 }
 
@@ -413,7 +416,7 @@ mod tests {
     #[test]
     fn a_download_that_breaks_off_names_a_long_pause_of_its_output() {
         let error = ClientError::Unreachable { addresses: "n1".into(), reason: "reset".into() };
-        let failure = broken_off(error);
+        let failure = interrupted_download(error);
         assert_eq!(failure.message(), "the backup from n1 is incomplete: reset");
         assert_eq!(with_pause(failure.clone(), Duration::from_secs(1)), failure);
         let explained = with_pause(failure, Duration::from_secs(700));

@@ -116,8 +116,11 @@ impl BenchArgs {
         };
         let addresses = cluster.as_ref().map_or(&config.addresses, |cluster| &cluster.addresses);
         // Servers that it starts itself require no token.
-        let credentials =
-            if cluster.is_some() { Credentials::default() } else { Credentials::of(config)? };
+        let credentials = if cluster.is_some() {
+            Credentials::default()
+        } else {
+            Credentials::from_config(config)?
+        };
         let Credentials { access_token, trust, .. } = credentials;
         let plan = Plan { access_token, trust, ..self.plan(addresses)? };
         let stays = self.queue.is_some() || self.work == Workload::Fill || cluster.is_some();
@@ -128,7 +131,7 @@ impl BenchArgs {
             }
         }
         let bar = progress_bar();
-        let on_progress = |moment| bar.set_message(so_far(moment));
+        let on_progress = |moment| bar.set_message(progress_text(moment));
         let measured = {
             let stop = CancellationToken::new();
             let mut running = pin!(bench::run(plan.clone(), stop.clone(), on_progress));
@@ -223,7 +226,7 @@ fn progress_bar() -> ProgressBar {
     }
 }
 
-fn so_far(moment: Progress) -> String {
+fn progress_text(moment: Progress) -> String {
     let Progress { elapsed, added, completed } = moment;
     format!("{} s: {added} jobs added, {completed} completed", elapsed.as_secs())
 }
@@ -325,7 +328,7 @@ fn report(workload: Workload, plan: &Plan, outcome: &RunResults) -> CommandOutpu
         json: json.to_string().into(),
         items: None,
         plain: vec![format!("{:.0}", results.per_second())],
-        table: Table::of_pairs(pairs.into_iter().map(|(name, value)| (name, value.into()))),
+        table: Table::from_pairs(pairs.into_iter().map(|(name, value)| (name, value.into()))),
     }
 }
 

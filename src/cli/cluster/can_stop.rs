@@ -19,7 +19,7 @@ use serde_json::json;
 use tokio::time::{Instant, sleep, timeout};
 use wire::{Follower, LeaseStatus, Problem, ServerFitness};
 
-use super::status::ask_each;
+use super::status::request_from_each;
 use crate::{
     cli::{
         base::{Exit, Failure},
@@ -117,8 +117,9 @@ struct ServerView {
 }
 
 impl ServerView {
-    async fn of(client: &Client, contact: &LeaseStatus) -> Result<Self, ClientError> {
-        let reported = |it: &Follower| Some((it.node_id.clone(), it.fitness.clone()?));
+    async fn fetch(client: &Client, contact: &LeaseStatus) -> Result<Self, ClientError> {
+        let reported =
+            |follower: &Follower| Some((follower.node_id.clone(), follower.fitness.clone()?));
         let status = client.status().await?.value;
         Ok(Self {
             name: status.node_id,
@@ -132,9 +133,9 @@ impl ServerView {
 
 async fn check(session: &Session, name: &str) -> Result<Verdict, Failure> {
     let start = Instant::now();
-    let responses = ask_each(session, |client| async move {
+    let responses = request_from_each(session, |client| async move {
         let contact = contact_of_leader(&client, CONTACT_AND_FITNESS).await?;
-        let view = ServerView::of(&client, &contact).await?;
+        let view = ServerView::fetch(&client, &contact).await?;
         Ok((view, (client, contact)))
     });
     let (responses, failures) = responses.await?;
@@ -151,7 +152,7 @@ async fn check(session: &Session, name: &str) -> Result<Verdict, Failure> {
         let required =
             Required { commit_index: first.commit_index, within_ms: milliseconds(start.elapsed()) };
         let contact = contact_of_leader(&client, CONTACT).await?;
-        let verdict = judge(name, &contact, required, &views);
+        let verdict = decide(name, &contact, required, &views);
         if !matches!(verdict, Verdict::NotNow(_)) || Instant::now() >= deadline {
             return Ok(verdict);
         }
@@ -167,12 +168,14 @@ fn unreachable(
     failed: usize,
 ) -> Vec<ServerView> {
     let recently = Required { commit_index: 0, within_ms: milliseconds(CONFIRMATION_TIMEOUT) };
-    let unseen =
-        contact.followers.iter().filter(|it| views.iter().all(|view| view.name != it.node_id));
+    let unseen = contact
+        .followers
+        .iter()
+        .filter(|follower| views.iter().all(|view| view.name != follower.node_id));
     let (needed, others): (Vec<_>, Vec<_>) =
-        unseen.partition(|it| it.node_id != name && recently.responds(it));
-    let view = |it: &Follower| ServerView {
-        name: it.node_id.clone(),
+        unseen.partition(|follower| follower.node_id != name && recently.responds(follower));
+    let view = |follower: &Follower| ServerView {
+        name: follower.node_id.clone(),
         members: vec![],
         problems: vec![],
         is_ready: false,
@@ -235,7 +238,7 @@ impl Required {
     }
 }
 
-fn judge(name: &str, contact: &LeaseStatus, required: Required, views: &[ServerView]) -> Verdict {
+fn decide(name: &str, contact: &LeaseStatus, required: Required, views: &[ServerView]) -> Verdict {
     if !contact.is_leader {
         return no_leader();
     }
@@ -243,7 +246,8 @@ fn judge(name: &str, contact: &LeaseStatus, required: Required, views: &[ServerV
     if problems.any(|problem| problem.code == ProblemCode::TwoClusters.as_str()) {
         return Verdict::NotNow("There are two clusters. `queue status` says more.".to_owned());
     }
-    let mut voters: Vec<_> = contact.followers.iter().filter(|it| it.is_voter).collect();
+    let mut voters: Vec<_> =
+        contact.followers.iter().filter(|follower| follower.is_voter).collect();
     voters.sort_by_key(|voter| &voter.node_id);
     let (count, majority) = (voters.len(), voters.len() / 2 + 1);
     let target = voters.iter().position(|voter| voter.node_id == name).map(|at| voters.remove(at));
@@ -259,7 +263,7 @@ fn judge(name: &str, contact: &LeaseStatus, required: Required, views: &[ServerV
         ));
     }
     let stays_in_contact = |view: &ServerView| {
-        voters.iter().any(|it| it.node_id == view.name && required.responds(it))
+        voters.iter().any(|follower| follower.node_id == view.name && required.responds(follower))
     };
     let (mut healthy, mut obstacles) = (Vec::new(), Vec::new());
     for voter in &voters {
@@ -274,7 +278,7 @@ fn judge(name: &str, contact: &LeaseStatus, required: Required, views: &[ServerV
             obstacles.join("; ")
         ));
     }
-    let silent_ms = target.and_then(|it| it.acknowledged_ms_ago);
+    let silent_ms = target.and_then(|follower| follower.acknowledged_ms_ago);
     let note = match silent_ms {
         _ if target.is_none() => format!(" {name} is a learner, and has no vote."),
         _ if contact.node_id == name => format!(" {name} leads, and hands over when it stops."),
@@ -376,15 +380,16 @@ mod tests {
     /// The verdict if every server reports that it is fit, unless `views` have another report.
     fn said(name: &str, contact: &LeaseStatus, views: &[ServerView]) -> String {
         let fit = ServerFitness { obstacle: None, start_error: None };
-        let reports = contact.followers.iter().map(|it| (it.node_id.clone(), fit.clone()));
+        let reports =
+            contact.followers.iter().map(|follower| (follower.node_id.clone(), fit.clone()));
         let of_leader = ServerView { fitness: reports.collect(), ..view("n1", None) };
         let views = [views, &[of_leader]].concat();
-        format!("{:?}", judge(name, contact, REQUIRED, &views))
+        format!("{:?}", decide(name, contact, REQUIRED, &views))
     }
 
     #[track_caller]
-    fn assert_is(said: &str, verdict: &str, reason: &str) {
-        assert!(said.starts_with(verdict) && said.contains(reason), "{said}");
+    fn assert_is(message: &str, verdict: &str, reason: &str) {
+        assert!(message.starts_with(verdict) && message.contains(reason), "{message}");
     }
 
     #[test]
@@ -464,9 +469,9 @@ mod tests {
         views[0]
             .fitness
             .insert("n1".to_owned(), ServerFitness { obstacle: None, start_error: None });
-        let said = |name| format!("{:?}", judge(name, &cluster(3), REQUIRED, &views));
-        assert_is(&said("n3"), "NotNow", "n2 hasn't reported its health");
-        assert_is(&said("n2"), "Yes", "n1, n3");
+        let describe = |name| format!("{:?}", decide(name, &cluster(3), REQUIRED, &views));
+        assert_is(&describe("n3"), "NotNow", "n2 hasn't reported its health");
+        assert_is(&describe("n2"), "Yes", "n1, n3");
     }
 
     #[test]

@@ -71,7 +71,7 @@ async fn remaining_servers(
 ) -> Option<Vec<String>> {
     let ask = async |client: &Client| client.status().await;
     let knows = |status: &NodeStatus| status.leader_id.is_some();
-    let status = session.ask_server_with_leader(ask, knows).await.ok()?.value;
+    let status = session.query_server_with_leader(ask, knows).await.ok()?.value;
 
     let mut servers = [status.voters, status.learners].concat();
     for name in compactions.iter().filter_map(|compaction| compaction.outcome.as_ref().ok()) {

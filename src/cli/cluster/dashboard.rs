@@ -106,14 +106,14 @@ fn report(url: &str) -> CommandOutput {
         json: Bytes::from(json!({ "url": url }).to_string()),
         items: None,
         plain: vec![url.to_owned()],
-        table: Table::of_pairs([("open", url.into()), ("end", "Ctrl-C".into())]),
+        table: Table::from_pairs([("open", url.into()), ("end", "Ctrl-C".into())]),
     }
 }
 
 async fn serve(listener: &TcpListener, proxy: &Arc<Proxy>) -> Infallible {
     let free = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     loop {
-        let place = Arc::clone(&free).acquire_owned().await.expect("it is never closed");
+        let permit = Arc::clone(&free).acquire_owned().await.expect("it is never closed");
         let Ok((stream, _)) = listener.accept().await else {
             sleep(ACCEPT_PAUSE).await;
             continue;
@@ -130,7 +130,7 @@ async fn serve(listener: &TcpListener, proxy: &Arc<Proxy>) -> Infallible {
                 .max_buf_size(HEAD_BYTES_MAX)
                 .serve_connection(TokioIo::new(stream), response);
             drop(connection.await);
-            drop(place);
+            drop(permit);
         });
     }
 }

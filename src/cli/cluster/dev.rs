@@ -75,7 +75,7 @@ impl DevArgs {
             cluster = LocalCluster::start_at(&ports, environment) => cluster?,
             () = signals.next() => return Ok(Exit::INTERRUPTED),
         };
-        if style.format == Format::Table && style.is_terminal && screen::is_ours() {
+        if style.format == Format::Table && style.is_terminal && screen::is_in_foreground() {
             return Console::new(cluster).await?.run(&mut signals, style).await;
         }
         report(&cluster).print(style).map_err(|error| cannot_print(&error))?;
@@ -190,7 +190,7 @@ impl Console {
         let Some(voter) = index.and_then(|index| self.cluster.voters.get_mut(index)) else {
             return Ok(());
         };
-        self.work.forget_the_slowest();
+        self.work.reset_slowest();
         match voter.state() {
             ProcessState::Dead => voter.start_again()?,
             _ if was_freezing && key != b'l' => voter.freeze_or_wake(),
@@ -220,16 +220,16 @@ async fn listen_to(address: &String) -> Result<watch::Receiver<Option<ServerStat
         Duration::ZERO,
         &Credentials::default(),
     )?;
-    let (sender, statuses) = watch::channel(ask(&client).await);
+    let (sender, statuses) = watch::channel(fetch_status(&client).await);
     tokio::spawn(async move {
-        while sender.send(ask(&client).await).is_ok() {
+        while sender.send(fetch_status(&client).await).is_ok() {
             sleep(REFRESH_INTERVAL).await;
         }
     });
     Ok(statuses)
 }
 
-async fn ask(client: &Client) -> Option<ServerStatus> {
+async fn fetch_status(client: &Client) -> Option<ServerStatus> {
     let (status, election) = tokio::try_join!(client.status(), client.election_status()).ok()?;
     Some(ServerStatus { status: status.value, last_change: election.value.last_change })
 }

@@ -54,7 +54,7 @@ impl EventsArgs {
         let Self { types, queues, after, limit } = self;
         let mut events = session.client.events(EventsRequest { types, queues, after });
         let mut has_lost = false;
-        let mut shown = 0;
+        let mut printed = 0;
         loop {
             match events.next().await? {
                 StreamItem::Listening { address } if has_lost => {
@@ -70,8 +70,8 @@ impl EventsArgs {
                 StreamItem::Event { event, json } => {
                     let line = line(session.style.format, &event, json);
                     let reader = print_to_reader(&line).map_err(|error| cannot_print(&error))?;
-                    shown += 1;
-                    if reader == StdoutState::Gone || limit.is_some_and(|limit| shown >= limit) {
+                    printed += 1;
+                    if reader == StdoutState::Gone || limit.is_some_and(|limit| printed >= limit) {
                         return Ok(Exit::OK);
                     }
                 }

@@ -23,7 +23,7 @@ impl LeaderArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
         let knows = |status: &ElectionStatus| status.leader_id.is_some();
         let ask = async |client: &Client| client.election_status().await;
-        let response = session.ask_server_with_leader(ask, knows).await?;
+        let response = session.query_server_with_leader(ask, knows).await?;
         let exit = match response.value.leader_id {
             Some(_) => Exit::OK,
             None => Exit::UNAVAILABLE,
@@ -57,6 +57,6 @@ fn report(response: &Answer<ElectionStatus>) -> CommandOutput {
         json: response.body.clone(),
         items: None,
         plain: leader.into_iter().collect(),
-        table: Table::of_pairs(pairs),
+        table: Table::from_pairs(pairs),
     }
 }

@@ -25,7 +25,7 @@ pub(crate) struct MembersArgs {}
 impl MembersArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
         let ask = async |client: &Client| client.peers().await;
-        let response = session.ask_server_with_leader(ask, |peers| peers.gossip).await?;
+        let response = session.query_server_with_leader(ask, |peers| peers.gossip).await?;
         if !response.value.gossip {
             let message =
                 format!("node {} does not gossip (`gossip` is off)", response.value.node_id);
@@ -107,8 +107,8 @@ mod tests {
         assert_eq!(report.plain, ["n1 alive voter", "w1 suspect worker", "x down unknown"]);
         assert_eq!(report.items.unwrap().len(), 3);
         let rows = format!("{:?}", report.table.rows);
-        for shown in ["1 min 3 s", "self", "1.23 ms", "127.0.0.1:9001", "gpu=a100"] {
-            assert!(rows.contains(shown), "{shown} in {rows}");
+        for text in ["1 min 3 s", "self", "1.23 ms", "127.0.0.1:9001", "gpu=a100"] {
+            assert!(rows.contains(text), "{text} in {rows}");
         }
     }
 }

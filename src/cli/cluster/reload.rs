@@ -30,7 +30,7 @@ impl ReloadArgs {
             if !response.value.restart.is_empty() {
                 pairs.push(("needs a restart", response.value.restart.join(", ").into()));
             }
-            let table = Table::of_pairs(pairs);
+            let table = Table::from_pairs(pairs);
             return session
                 .end(&CommandOutput { json: response.body, items: None, plain, table }, Exit::OK);
         }
@@ -52,15 +52,15 @@ impl ReloadArgs {
             return session.end(&report(&done), Exit::OK);
         };
         let reloaded: Vec<&str> = done.iter().map(|(address, _)| *address).collect();
-        let shown = |addresses: &str| session.credentials.with_scheme(addresses);
+        let display = |addresses: &str| session.credentials.with_scheme(addresses);
         let lines = failures
             .iter()
-            .map(|(address, failure)| format!("{}: {}", shown(address), failure.message()));
+            .map(|(address, failure)| format!("{}: {}", display(address), failure.message()));
         let rest = match reloaded.as_slice() {
             [] => "no server has confirmed the reload".to_owned(),
             some => format!(
                 "only these servers have read their files again: {}",
-                shown(&some.join(", "))
+                display(&some.join(", "))
             ),
         };
         let message = lines.chain([rest]).collect::<Vec<_>>().join("\n");
@@ -93,14 +93,19 @@ fn report(done: &[(&str, ReloadResponse)]) -> CommandOutput {
         }
         all
     };
-    let (applied, restart) = (of_any(|it| &it.applied), of_any(|it| &it.restart));
+    let (applied, restart) =
+        (of_any(|response| &response.applied), of_any(|response| &response.restart));
     let servers = done.iter().map(
-        |(address, it)| json!({"addr": address, "applied": it.applied, "restart": it.restart}),
+        |(address, response)| json!({"addr": address, "applied": response.applied, "restart": response.restart}),
     );
     let json =
         json!({"applied": applied, "restart": restart, "servers": servers.collect::<Vec<_>>()});
-    let rows = done.iter().map(|(address, it)| {
-        vec![address.into(), listed(&it.applied).join(", ").into(), it.restart.join(", ").into()]
+    let rows = done.iter().map(|(address, response)| {
+        vec![
+            address.into(),
+            listed(&response.applied).join(", ").into(),
+            response.restart.join(", ").into(),
+        ]
     });
     CommandOutput {
         json: Bytes::from(json.to_string()),

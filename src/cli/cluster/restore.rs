@@ -31,7 +31,7 @@ use crate::{
         server::{
             SystemInterfaces,
             credentials::cluster_keys,
-            running::{of_open_error, raft_environment, raft_options},
+            running::{open_failure, raft_environment, raft_options},
         },
     },
     config::{Audience, Config, ProcessEnvironment, RawConfig},
@@ -79,8 +79,8 @@ impl RestoreArgs {
     ) -> Result<Exit, Failure> {
         let raw = RawConfig::load(Audience::Server, &self.settings.flags, config, environment)?;
         let config = Config::resolve(&raw, environment)?;
-        let failed = |error| of_error(&self.file, &config.data_dir, error);
-        let new_owner = DirectoryOwner::of(&config.data_dir);
+        let failed = |error| restore_failure(&self.file, &config.data_dir, error);
+        let new_owner = DirectoryOwner::from_directory(&config.data_dir);
         let backup = open(&self.file, &config.data_dir).map_err(failed)?;
         let environment = raft_environment(platform.disk);
         let (options, now) = (raft_options(&config), WallMs(platform.clock.wall_ms()));
@@ -105,7 +105,7 @@ impl RestoreArgs {
                 Failure::new(Exit::FAILED, "io", message)
             })?;
         }
-        if let Some(note) = note_on_key(&config, restored) {
+        if let Some(note) = hint_on_key(&config, restored) {
             print_stderr(&format!("note: {note}\n"));
         }
         if restored.without_payload > 0 {
@@ -140,10 +140,10 @@ fn check_free_space(backup_bytes: u64, free_bytes: u64, reserve_bytes: u64) -> R
 pub(super) fn verify(name: &Path, now: WallMs) -> Result<BackupContents, Failure> {
     let source = open_input(name).and_then(decompressed);
     let verified = source.and_then(|source| match node::verify_backup(source, now) {
-        Err(RestoreError::Unreadable(error)) => Err(of_source(error)),
+        Err(RestoreError::Unreadable(error)) => Err(source_failure(error)),
         verified => verified,
     });
-    verified.map_err(|error| of_error(name, Path::new(""), error))
+    verified.map_err(|error| restore_failure(name, Path::new(""), error))
 }
 
 /// Opens a backup so that it can be read several times.
@@ -175,7 +175,7 @@ fn open_input(name: &Path) -> Result<File, RestoreError> {
 
 /// Returns the bytes of a backup that may be compressed with gzip.
 fn decompressed(file: File) -> Result<Source, RestoreError> {
-    let (first, source) = unpacked(Box::new(file)).map_err(of_source)?;
+    let (first, source) = unpacked(Box::new(file)).map_err(source_failure)?;
     match other_compression(&first) {
         Some(advice) => Err(RestoreError::Refused(advice.to_owned())),
         None if BackupVerifier::may_begin_with(&first) => Ok(source),
@@ -200,7 +200,7 @@ fn copy(mut source: Source, folder: &Path) -> Result<File, RestoreError> {
     let mut file = scratch_file(folder).map_err(cannot_write)?;
     let mut piece = vec![0; PIECE_BYTES];
     loop {
-        match source.read(&mut piece).map_err(of_source)? {
+        match source.read(&mut piece).map_err(source_failure)? {
             0 => return file.rewind().map(|()| file).map_err(cannot_write),
             bytes => file.write_all(&piece[..bytes]).map_err(cannot_write)?,
         }
@@ -208,7 +208,7 @@ fn copy(mut source: Source, folder: &Path) -> Result<File, RestoreError> {
 }
 
 /// Distinguishes decompression errors from disk errors.
-fn of_source(error: io::Error) -> RestoreError {
+fn source_failure(error: io::Error) -> RestoreError {
     match error.kind() {
         io::ErrorKind::UnexpectedEof => BackupError::Torn.into(),
         io::ErrorKind::InvalidInput | io::ErrorKind::InvalidData => BackupError::Damaged.into(),
@@ -217,7 +217,7 @@ fn of_source(error: io::Error) -> RestoreError {
 }
 
 /// Says what the cluster key, or its lack, means for the restored cluster. A backup doesn't tell which key its cluster had.
-fn note_on_key(config: &Config, restored: RestoreSummary) -> Option<String> {
+fn hint_on_key(config: &Config, restored: RestoreSummary) -> Option<String> {
     let repin = "With another key, all clients refuse the servers. Then save what `queue ca` prints as new.pem, and on each client \
                  replace the token by what `queue token repin --ca-file new.pem` prints.";
     let keys = match cluster_keys(config) {
@@ -242,9 +242,9 @@ fn note_on_key(config: &Config, restored: RestoreSummary) -> Option<String> {
     }
 }
 
-fn of_error(file: &Path, data_dir: &Path, error: RestoreError) -> Failure {
+fn restore_failure(file: &Path, data_dir: &Path, error: RestoreError) -> Failure {
     let code = match error {
-        RestoreError::Directory(error) => return of_open_error(&OpenError::Raft(error), data_dir),
+        RestoreError::Directory(error) => return open_failure(&OpenError::Raft(error), data_dir),
         RestoreError::Unreadable(_) => "io",
         RestoreError::Invalid(_) => "torn_backup",
         RestoreError::Refused(_) => "unusable_backup",
@@ -259,7 +259,7 @@ fn report(config: &Config, RestoreSummary { rev, jobs, .. }: RestoreSummary) -> 
         json: Bytes::from(json.to_string()),
         items: None,
         plain: vec![data_dir.clone()],
-        table: Table::of_pairs([
+        table: Table::from_pairs([
             ("data_dir", data_dir.into()),
             ("peer_addr", peer.into()),
             ("rev", rev.0.into()),
@@ -283,8 +283,8 @@ mod tests {
 
     #[test]
     fn only_an_empty_directory_counts_as_the_restores_own() {
-        let place = tempfile::tempdir().unwrap();
-        let directory = place.path().join("node");
+        let temp_dir = tempfile::tempdir().unwrap();
+        let directory = temp_dir.path().join("node");
         assert!(files::is_empty(&directory), "it doesn't exist");
         fs::create_dir_all(directory.join("log")).unwrap();
         fs::write(directory.join("log/1"), "").unwrap();

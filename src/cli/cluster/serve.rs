@@ -68,9 +68,9 @@ impl ServeArgs {
             Ok(raw) => raw,
             // The user who asks may not be allowed to read the directory.
             Err(failure) if is_only_asked => {
-                let told =
+                let failure =
                     failure.map_message(|reason| format!("the node's name is unknown: {reason}"));
-                print_stderr(&told.render(style.is_json()));
+                print_stderr(&failure.render(style.is_json()));
                 raw
             }
             Err(failure) => return Err(failure),
@@ -104,7 +104,7 @@ impl ServeArgs {
             |error: std::io::Error| Failure::new(Exit::FAILED, "threads", error.to_string());
         let runtime = runtime.map_err(no_threads)?;
         runtime.spawn(huge_pages);
-        let systemd = Systemd::of(environment);
+        let systemd = Systemd::from_environment(environment);
         let ended = runtime.block_on(serve(&config, &control, platform, &systemd));
         // A read that waits for a hanging disk must not keep the process alive.
         runtime.shutdown_background();

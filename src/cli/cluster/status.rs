@@ -30,7 +30,7 @@ impl StatusArgs {
         }
         let knows = |status: &NodeStatus| status.leader_id.is_some();
         let ask = async |client: &Client| client.status().await;
-        let response = session.ask_server_with_leader(ask, knows).await?;
+        let response = session.query_server_with_leader(ask, knows).await?;
         session.end(&report(&response), Exit::OK)
     }
 }
@@ -38,10 +38,10 @@ impl StatusArgs {
 /// Asks all servers, and shows the status of the first that has a critical problem, or else of the first that responded.
 async fn check(session: &Session) -> Result<Exit, Failure> {
     let (responses, failures) =
-        ask_each(session, |client| async move { client.status().await }).await?;
-    let shown = responses.iter().find(|response| !critical_problems(&response.value).is_empty());
-    if let Some(shown) = shown.or(responses.first()) {
-        session.end(&report(shown), Exit::OK)?;
+        request_from_each(session, |client| async move { client.status().await }).await?;
+    let status = responses.iter().find(|response| !critical_problems(&response.value).is_empty());
+    if let Some(node_status) = status.or(responses.first()) {
+        session.end(&report(node_status), Exit::OK)?;
     }
     let (denials, others): (Vec<_>, Vec<_>) =
         failures.into_iter().partition(|failure| failure.exit == Exit::DENIED);
@@ -63,7 +63,9 @@ async fn check(session: &Session) -> Result<Exit, Failure> {
 fn critical_problems(status: &NodeStatus) -> Vec<String> {
     let server = &status.node_id;
     let critical = status.troubles.iter().filter(|problem| problem.severity == "critical");
-    critical.map(|it| readable(&format!("{server} reports {}: {}", it.code, it.text))).collect()
+    critical
+        .map(|problem| readable(&format!("{server} reports {}: {}", problem.code, problem.text)))
+        .collect()
 }
 
 /// Asks all servers in `--addr` at the same time. Returns their responses and the failures, both in the order of the
@@ -71,7 +73,7 @@ fn critical_problems(status: &NodeStatus) -> Vec<String> {
 ///
 /// # Errors
 /// If no server responds. A denial is preferred to other failures, because a retry doesn't fix it.
-pub(super) async fn ask_each<T, F>(
+pub(super) async fn request_from_each<T, F>(
     session: &Session,
     ask: impl Fn(Client) -> F,
 ) -> Result<(Vec<T>, Vec<Failure>), Failure>
@@ -101,7 +103,7 @@ where
             }
         }
     }
-    let worst = failures.iter().find(|it| it.exit == Exit::DENIED).or(failures.first());
+    let worst = failures.iter().find(|failure| failure.exit == Exit::DENIED).or(failures.first());
     match worst.filter(|_| responses.is_empty()) {
         Some(worst) => {
             let messages: Vec<&str> = failures.iter().map(Failure::message).collect();
@@ -148,7 +150,7 @@ fn report(response: &Answer<NodeStatus>) -> CommandOutput {
     CommandOutput {
         json: response.body.clone(),
         items: None,
-        plain: pairs.iter().map(plain).chain(status.troubles.iter().map(in_a_line)).collect(),
+        plain: pairs.iter().map(plain).chain(status.troubles.iter().map(problem_line)).collect(),
         table: Table { header: vec![], rows },
     }
 }
@@ -159,22 +161,22 @@ fn problems(status: &NodeStatus) -> Vec<Vec<Cell>> {
         return vec![vec![Cell::good("ok".into()), (&status.headline).into()]];
     }
     let now_ms = now_ms();
-    let told = status.troubles.iter().flat_map(|trouble| {
-        let severity = trouble.severity.clone();
+    let lines = status.troubles.iter().flat_map(|problem| {
+        let severity = problem.severity.clone();
         let is_critical = severity == "critical";
         let severity = if is_critical { Cell::bad(severity) } else { Cell::busy(severity) };
-        let since = trouble.since_at_ms.map(|at_ms| format!(" since {}", dated(at_ms, now_ms)));
-        let headline = trouble.headline.clone() + &since.unwrap_or_default();
-        let lines = [headline, trouble.text.clone(), trouble.mend.clone()];
+        let since = problem.since_at_ms.map(|at_ms| format!(" since {}", dated(at_ms, now_ms)));
+        let headline = problem.headline.clone() + &since.unwrap_or_default();
+        let lines = [headline, problem.text.clone(), problem.mend.clone()];
         let labels = std::iter::once(severity).chain(std::iter::repeat_with(|| "".into()));
         labels.zip(lines).map(|(label, line)| vec![label, line.into()])
     });
-    told.collect()
+    lines.collect()
 }
 
 /// Formats a problem as `trouble CODE SUBJECT TEXT`, with `-` if it isn't about a single node or queue.
-fn in_a_line(trouble: &Problem) -> String {
-    let Problem { code, subject, text, .. } = trouble;
+fn problem_line(problem: &Problem) -> String {
+    let Problem { code, subject, text, .. } = problem;
     let subject = if subject.is_empty() { "-" } else { subject };
     format!("trouble {code} {subject} {text}")
 }
@@ -245,16 +247,16 @@ mod tests {
     // Claim: what is wrong comes first for people, and last for programs, which count lines.
     #[test]
     fn problems_come_first_as_sentences() {
-        let told = report_with(
+        let output = report_with(
             &json!({"troubles": [{"code": "dead_letters", "severity": "warning", "subject": "mail",
             "headline": "Jobs have failed", "since_at_ms": 5, "text": "3 jobs failed.", "mend": "Look at them."}]}),
         );
-        assert_eq!(told.plain[0], "node n1");
-        assert_eq!(told.plain.last().unwrap(), "trouble dead_letters mail 3 jobs failed.");
+        assert_eq!(output.plain[0], "node n1");
+        assert_eq!(output.plain.last().unwrap(), "trouble dead_letters mail 3 jobs failed.");
         let headline = format!("Jobs have failed since {}", dated(5, now_ms()));
-        assert_eq!(told.table.rows[0], [Cell::busy("warning".into()), headline.into()]);
-        assert_eq!(told.table.rows[1][1], "3 jobs failed.".into());
-        assert_eq!(told.table.rows[2][1], "Look at them.".into());
+        assert_eq!(output.table.rows[0], [Cell::busy("warning".into()), headline.into()]);
+        assert_eq!(output.table.rows[1][1], "3 jobs failed.".into());
+        assert_eq!(output.table.rows[2][1], "Look at them.".into());
         assert_eq!(report_with(&json!({})).table.rows[0][0], Cell::good("ok".into()));
     }
 

@@ -45,7 +45,7 @@ impl TopArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
         let (style, mut signals) = (session.style, Signals::new()?);
         let overview = tokio::select! {
-            overview = ask(&session.client, None) => overview?,
+            overview = fetch_overview(&session.client, None) => overview?,
             () = signals.next() => return Ok(Exit::INTERRUPTED),
         };
         if style.is_json() {
@@ -54,7 +54,7 @@ impl TopArgs {
                 Exit::OK,
             );
         }
-        if style.format == Format::Table && style.is_terminal && screen::is_ours() {
+        if style.format == Format::Table && style.is_terminal && screen::is_in_foreground() {
             return show(follow(session.client.clone(), overview), &mut signals, style).await;
         }
         let text = overview.draw(now_ms(), 100, Colorizer { is_colored: style.is_colored });
@@ -96,7 +96,7 @@ fn follow(client: Client, mut overview: Overview) -> watch::Receiver<Overview> {
     tokio::spawn(async move {
         while sender.send(overview.clone()).is_ok() {
             sleep(ASK_EVERY).await;
-            match ask(&client, Some(&overview)).await {
+            match fetch_overview(&client, Some(&overview)).await {
                 Ok(new) => overview = new,
                 Err(error) => overview.failure = Some(error.to_string()),
             }
@@ -105,7 +105,10 @@ fn follow(client: Client, mut overview: Overview) -> watch::Receiver<Overview> {
     latest
 }
 
-async fn ask(client: &Client, before: Option<&Overview>) -> Result<Overview, ClientError> {
+async fn fetch_overview(
+    client: &Client,
+    before: Option<&Overview>,
+) -> Result<Overview, ClientError> {
     let status = client.status().await?;
     let queue = neediest_queues(&status.value).map(|(name, _)| name.clone()).collect();
     let rates = client.rates(&RatesQuery { steps: 49, step_ms: 5_000, queue }).await?;
@@ -118,8 +121,8 @@ async fn ask(client: &Client, before: Option<&Overview>) -> Result<Overview, Cli
         Some(before) => overview.errors.clone_from(&before.errors),
         None if failed == 0 || !has_leader => {}
         None => {
-            let wanted = ListRequest { limit: ERRORS_MAX, ..ListRequest::default() };
-            overview.errors = client.errors(&wanted).await?.value.errors;
+            let request = ListRequest { limit: ERRORS_MAX, ..ListRequest::default() };
+            overview.errors = client.errors(&request).await?.value.errors;
         }
     }
     Ok(overview)

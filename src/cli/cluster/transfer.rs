@@ -36,6 +36,6 @@ fn report(response: &Answer<TransferResponse>) -> CommandOutput {
         json: response.body.clone(),
         items: None,
         plain: vec![leader_id.clone()],
-        table: Table::of_pairs(pairs),
+        table: Table::from_pairs(pairs),
     }
 }

@@ -114,7 +114,7 @@ async fn change(
 ) -> Result<Exit, Failure> {
     let until = Instant::now() + wait.wait;
     let is_shown = std::io::stderr().is_terminal();
-    let mut told = None;
+    let mut reported = None;
     loop {
         let left = until.saturating_duration_since(Instant::now());
         let wait_ms = u64::try_from(left.as_millis()).unwrap_or(u64::MAX).min(POLL_MS);
@@ -124,10 +124,11 @@ async fn change(
             wait_ms: Some(wait_ms),
         };
         let response = ask(&session.client, &request).await?;
-        if let Some(hint) = response.value.hint.as_ref().filter(|hint| told.as_ref() != Some(*hint))
+        if let Some(hint) =
+            response.value.hint.as_ref().filter(|hint| reported.as_ref() != Some(*hint))
         {
             print_stderr(&format!("note: {hint}\n"));
-            told = Some(hint.clone());
+            reported = Some(hint.clone());
         }
         if is_done(&response.value) {
             return session.end(&report(&response), Exit::OK);
@@ -171,7 +172,7 @@ fn report(response: &Answer<VoterResponse>) -> CommandOutput {
         json: response.body.clone(),
         items: None,
         plain: vec![status.clone()],
-        table: Table::of_pairs(pairs),
+        table: Table::from_pairs(pairs),
     }
 }
 

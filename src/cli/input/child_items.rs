@@ -22,7 +22,7 @@ use wire::{AddChildrenRequest, AddRequest, BATCH_ITEMS_MAX};
 use super::{
     job_defaults::JobDefaults,
     job_file::{self, FileOptions, IF_DATA, ImportError, ParsedJob, REQUEST_BYTES},
-    line_hints::{HintPrinter, of_line},
+    line_hints::{HintPrinter, hint_for_line},
 };
 use crate::cli::base::{Exit, Failure};
 
@@ -110,7 +110,7 @@ impl ChildItems {
             }
         }
         if total == 0 {
-            job_file::note_no_jobs(path, progress);
+            job_file::record_no_jobs(path, progress);
         }
         let spool = spool.into_inner().map_err(|error| ImportError::Spool(error.into_error()))?;
         let digest = HEXLOWER.encode(&hash.finalize()[..16]);
@@ -135,21 +135,21 @@ impl ChildItems {
     pub(crate) fn page_at(&self, offset: u32) -> Result<Vec<Box<RawValue>>, Failure> {
         let bounds = &self.bounds[offset.min(self.total) as usize..];
         let start = bounds[0];
-        let count = bounds.partition_point(|it| it - start < REQUEST_BYTES);
+        let count = bounds.partition_point(|bounds| bounds - start < REQUEST_BYTES);
         let bounds = &bounds[..=count.min(BATCH_ITEMS_MAX).min(bounds.len() - 1)];
         let mut text = vec![0; bounds[bounds.len() - 1] - start];
         self.spool.read_exact_at(&mut text, start as u64).map_err(ImportError::Spool)?;
         let item = |ends: &[usize]| serde_json::from_slice(&text[ends[0] - start..ends[1] - start]);
         bounds
             .windows(2)
-            .map(|ends| item(ends).map_err(|it| ImportError::Spool(it.into()).into()))
+            .map(|ends| item(ends).map_err(|error| ImportError::Spool(error.into()).into()))
             .collect()
     }
 
     /// Adds the lines of a page to its error.
     pub(crate) fn failure_of(&self, page: &ChildPage, error: ClientError) -> Failure {
         let lines = self.lines.get(page.offset as usize..).unwrap_or_default();
-        of_line(error, &lines[..page.items.len()])
+        hint_for_line(error, &lines[..page.items.len()])
     }
 }
 

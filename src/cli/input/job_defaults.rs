@@ -17,7 +17,7 @@ impl JobDefaults {
     /// The length of the defaults as JSON, apart from those for the queue.
     pub(crate) fn option_bytes(&self) -> usize {
         let options = AddRequest { queue: None, private: None, payload: None, ..self.job.clone() };
-        serde_json::to_vec(&options).map_or(0, |it| it.len() - "{}".len())
+        serde_json::to_vec(&options).map_or(0, |bytes| bytes.len() - "{}".len())
     }
 
     /// Fills in the values that the job lacks.

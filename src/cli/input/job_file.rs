@@ -44,20 +44,20 @@ pub(crate) fn prepare(
     progress: &ProgressBar,
 ) -> Result<JobFile, ImportError> {
     let file = JobFile::new(file, path, options, progress.clone())?;
-    file.notes.iter().take(NOTES_MAX).for_each(|text| note(text, progress));
+    file.notes.iter().take(NOTES_MAX).for_each(|text| print_note(text, progress));
     if file.notes.len() > NOTES_MAX {
-        note("more columns have such cells", progress);
+        print_note("more columns have such cells", progress);
     }
     Ok(file)
 }
 
 /// Says that a file has no jobs.
-pub(crate) fn note_no_jobs(path: &Path, progress: &ProgressBar) {
+pub(crate) fn record_no_jobs(path: &Path, progress: &ProgressBar) {
     let name = if path == Path::new("-") { "stdin".into() } else { path.to_string_lossy() };
-    note(&format!("{name} has no jobs"), progress);
+    print_note(&format!("{name} has no jobs"), progress);
 }
 
-fn note(text: &str, progress: &ProgressBar) {
+fn print_note(text: &str, progress: &ProgressBar) {
     progress.suspend(|| print_stderr(&format!("note: {text}\n")));
 }
 

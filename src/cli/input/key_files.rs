@@ -28,8 +28,8 @@ pub(crate) fn keyring(setting: &str, file: &Path) -> Result<Keyring, Failure> {
     })?;
     Keyring::warn_if_open_to_others(file);
     // Files of other systems can have a byte order mark or be UTF-16.
-    let keyring =
-        text_of(&bytes).and_then(|text| Keyring::parse(&text).map_err(|it| it.to_string()));
+    let keyring = text_of(&bytes)
+        .and_then(|text| Keyring::parse(&text).map_err(|keyring_error| keyring_error.to_string()));
     keyring.map_err(|reason| unusable(setting, file, &reason))
 }
 

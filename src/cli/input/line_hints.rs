@@ -51,7 +51,7 @@ fn split_hints(hints: &str) -> Vec<String> {
 }
 
 /// Adds the line number to an error about an item of the batch.
-pub(crate) fn of_line(error: ClientError, lines: &[u64]) -> Failure {
+pub(crate) fn hint_for_line(error: ClientError, lines: &[u64]) -> Failure {
     let index = match &error {
         ClientError::Api(error) => error.details.get("index").and_then(serde_json::Value::as_u64),
         _ => None,

@@ -54,7 +54,7 @@ pub(crate) fn unfinished() -> impl TypedValueParser<Value = JobState> {
 }
 
 /// Accepts the states of a set's children.
-pub(crate) fn of_child() -> impl TypedValueParser<Value = ChildState> {
+pub(crate) fn child_state() -> impl TypedValueParser<Value = ChildState> {
     let state = |name: String| ChildState::ALL.into_iter().find(|state| state.as_str() == name);
     PossibleValuesParser::new(ChildState::ALL.map(ChildState::as_str))
         .map(move |name| state(name).expect("it is one of the names"))

@@ -331,7 +331,7 @@ fn report(response: &Answer<AddResponse>, sent: &JobId) -> CommandOutput {
         json: Bytes::clone(&response.body),
         items: None,
         plain: vec![job.work_id.to_string()],
-        table: Table::of_pairs(pairs),
+        table: Table::from_pairs(pairs),
     }
 }
 
@@ -445,9 +445,9 @@ mod tests {
     fn an_add_of_unknown_outcome_says_how_to_repeat_it() {
         let id = JobId::parse("a").unwrap();
         let unknown = Failure::from(ClientError::Unknown { reason: "it is gone".into() });
-        let told = with_retry_hint(unknown, &id);
-        assert!(told.render(false).contains("with --id a"), "{told:?}");
-        assert!(told.render(true).contains(r#""work_id":"a""#), "{told:?}");
+        let failure = with_retry_hint(unknown, &id);
+        assert!(failure.render(false).contains("with --id a"), "{failure:?}");
+        assert!(failure.render(true).contains(r#""work_id":"a""#), "{failure:?}");
         let certain = Failure::usage("no");
         assert_eq!(with_retry_hint(certain.clone(), &id), certain);
     }

@@ -80,10 +80,11 @@ impl JobBatch<'_> {
             let end = page.offset + u32::try_from(page.items.len()).unwrap_or_default();
             let items = Arc::clone(items);
             let prepared = spawn_blocking(move || items.page_at(end));
-            response = self.send(&page, &progress).await.map_err(|it| self.explained(&page, it))?;
+            response =
+                self.send(&page, &progress).await.map_err(|error| self.explained(&page, error))?;
             progress.set_position(response.value.added.into());
             if response.value.added < end {
-                note_waiting(&progress, &"a queue has reached its limits");
+                record_waiting(&progress, &"a queue has reached its limits");
             }
             next = Some((end, prepared.await));
         }
@@ -104,12 +105,16 @@ impl JobBatch<'_> {
                 response => return response,
             };
             let counts = client.get(&self.id, Duration::ZERO).await.ok();
-            let counts = counts.and_then(|it| it.value.children).map(|it| it.counts);
+            let counts = counts
+                .and_then(|response| response.value.children)
+                .map(|children_summary| children_summary.counts);
             // Without the scope `read`: a queue only refuses the page while a child is unfinished.
-            if !counts.map_or(!error.is_shortage(), |it| it.unfinished > 0 || earlier != counts) {
+            if !counts.map_or(!error.is_shortage(), |child_counts| {
+                child_counts.unfinished > 0 || earlier != counts
+            }) {
                 return Err(error);
             }
-            note_waiting(progress, &error);
+            record_waiting(progress, &error);
             earlier = counts;
         }
     }
@@ -118,7 +123,7 @@ impl JobBatch<'_> {
     fn explained(&self, page: &ChildPage, error: ClientError) -> Failure {
         let Self { id, items, .. } = self;
         let (added, total) = (page.offset, items.total);
-        let is_final = matches!(&error, ClientError::Api(it) if matches!(it.code, Code::WrongState | Code::InvalidArgument | Code::IdConflict | Code::Forbidden));
+        let is_final = matches!(&error, ClientError::Api(api_error) if matches!(api_error.code, Code::WrongState | Code::InvalidArgument | Code::IdConflict | Code::Forbidden));
         let advice = if is_final { "" } else { ". The same command continues it" };
         let failure =
             items.failure_of(page, error).with("added", added).with("work_id", id.as_str());
@@ -135,19 +140,21 @@ impl JobBatch<'_> {
             if response.value.job.state.is_terminal() || began.elapsed() >= wait {
                 break response;
             }
-            if let Some(counts) = response.value.children.map(|it| it.counts) {
+            if let Some(counts) =
+                response.value.children.map(|children_summary| children_summary.counts)
+            {
                 progress.set_position((counts.added - counts.unfinished).into());
                 progress.set_message(format!("finished, {} unsuccessful", counts.unsuccessful()));
             }
         };
         drop(progress);
         let (id, job) = (&self.id, &response.value.job);
-        let exit = Exit::of_job(job);
+        let exit = Exit::from_job(job);
         if let Some(set) = &response.value.children
             && exit != Exit::OK
             && !self.session.style.is_json()
         {
-            let (state, counts) = (job.state.as_str(), child_rows::in_a_line(&set.counts));
+            let (state, counts) = (job.state.as_str(), child_rows::summary_line(&set.counts));
             let state = if job.state.is_terminal() { state } else { "unfinished" };
             print_stderr(&format!(
                 "batch {id} ({state}) has {counts}; see `queue children {id}`\n"
@@ -168,7 +175,7 @@ impl JobBatch<'_> {
 }
 
 /// Says once why the jobs are added more slowly.
-fn note_waiting(progress: &ProgressBar, reason: &dyn Display) {
+fn record_waiting(progress: &ProgressBar, reason: &dyn Display) {
     if progress.message() != WAITING {
         progress.set_message(WAITING);
         progress.suspend(|| print_stderr(&format!("note: waiting for space: {reason}\n")));

@@ -7,7 +7,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use quorate_client::{ClientError, ListRequest};
 use state::{JOBS_AT_ONCE, JobId, JobState, MADE_BYTES_MAX};
 use wire::{
-    BATCH_ITEMS_MAX, BulkAmong, BulkDeed, BulkRequest, BulkResponse, Code, Cursor, JobChanges,
+    BATCH_ITEMS_MAX, BulkRequest, BulkResponse, BulkSelection, BulkVerb, Code, Cursor, JobChanges,
     JobFilter,
 };
 
@@ -86,44 +86,48 @@ pub(super) struct SelectionArgs {
 #[derive(Debug, Clone)]
 pub(super) struct BulkOperation {
     /// The action.
-    pub(super) deed: BulkDeed,
+    pub(super) deed: BulkVerb,
     /// The filter.
     pub(super) filter: JobFilter,
-    /// The changes of [`BulkDeed::Change`].
+    /// The changes of [`BulkVerb::Change`].
     pub(super) change: Option<JobChanges>,
     /// The user who asked for it.
     pub(super) by: Option<String>,
-    /// Whether [`BulkDeed::Retry`] runs the jobs without their dependencies.
+    /// Whether [`BulkVerb::Retry`] runs the jobs without their dependencies.
     pub(super) ignore_dependencies: bool,
 }
 
 impl BulkOperation {
     /// The action on jobs in any state that allows it without force, as for a single job.
-    pub(super) fn of_any_state(deed: BulkDeed) -> Self {
-        let needs_force = |state| deed == BulkDeed::Retry && state == JobState::Completed;
-        let is_allowed = |state: &JobState| deed.is_for(*state) && !needs_force(*state);
+    pub(super) fn for_any_state(verb: BulkVerb) -> Self {
+        let needs_force = |state| verb == BulkVerb::Retry && state == JobState::Completed;
+        let is_allowed = |state: &JobState| verb.is_for(*state) && !needs_force(*state);
         let states = JobState::ALL.into_iter().filter(is_allowed).collect();
-        Self::new(deed, JobFilter { states, ..JobFilter::default() })
+        Self::new(verb, JobFilter { states, ..JobFilter::default() })
     }
 
     /// The action on the jobs that match a filter.
-    pub(super) fn new(deed: BulkDeed, filter: JobFilter) -> Self {
-        Self { deed, filter, change: None, by: None, ignore_dependencies: false }
+    pub(super) fn new(verb: BulkVerb, filter: JobFilter) -> Self {
+        Self { deed: verb, filter, change: None, by: None, ignore_dependencies: false }
     }
 
     /// Explains why the servers refused jobs that matched.
     pub(super) fn skipped(&self, count: u64) -> String {
         let why = match self.deed {
-            BulkDeed::Retry => {
+            BulkVerb::Retry => {
                 "a dependency expired and is gone (use --ignore-dependencies to run without it), or the queue was deleted, or the payload exceeds the queue's max_bytes, or a workflow has unsaved steps, or the retry could undo a workflow's compensation. `queue retry ID` explains each case"
             }
-            BulkDeed::Change if self.change.as_ref().is_some_and(|it| it.back) => {
+            BulkVerb::Change
+                if self.change.as_ref().is_some_and(|job_changes| job_changes.back) =>
+            {
                 "the source queue was deleted (use --to QUEUE), or the job was claimed or has ended"
             }
-            BulkDeed::Change if self.change.as_ref().is_some_and(|it| it.queue.is_some()) => {
+            BulkVerb::Change
+                if self.change.as_ref().is_some_and(|job_changes| job_changes.queue.is_some()) =>
+            {
                 "the state changed meanwhile, the payload exceeds the queue's max_bytes, or the move would deadlock the job's group"
             }
-            BulkDeed::Discard => {
+            BulkVerb::Discard => {
                 "an unfinished job depends on it (discard again when that job has ended), or the state changed meanwhile. `queue discard ID` explains each case"
             }
             _ => "the state changed meanwhile, or doesn't allow this",
@@ -144,7 +148,7 @@ impl BulkOperation {
         let last = loop {
             let work_ids = Some(parts.peek().copied().unwrap_or_default().to_vec());
             let request = BulkRequest { after, ..self.request(is_dry) };
-            let round = session.client.bulk_among(BulkAmong { request, work_ids }).await;
+            let round = session.client.bulk_among(BulkSelection { request, work_ids }).await;
             let round = round.map_err(|error| self.after(error.into(), count))?.value;
             let round = with_earlier(round, earlier.take());
             count += round.count;
@@ -173,8 +177,8 @@ impl BulkOperation {
             return Exit::OK;
         }
         let hint = match self.deed {
-            BulkDeed::Retry => ", and `queue retry ID` explains the refusal",
-            BulkDeed::Discard => ", and `queue discard ID` explains the refusal",
+            BulkVerb::Retry => ", and `queue retry ID` explains the refusal",
+            BulkVerb::Discard => ", and `queue discard ID` explains the refusal",
             _ => "",
         };
         print_stderr(&format!(
@@ -186,13 +190,13 @@ impl BulkOperation {
 
     /// Adds to a failure that `count` jobs were processed in earlier rounds.
     fn after(&self, failure: Failure, count: u64) -> Failure {
-        let mut so_far = self.so_far(count);
+        let mut so_far = self.progress_text(count);
         if failure.exit == Exit::UNAVAILABLE {
             so_far.push_str(", and maybe some more");
         }
-        let told = failure
+        let failure = failure
             .map_message(|why| format!("{why}\n{so_far}. To continue, run the same command again"));
-        told.with("count", count)
+        failure.with("count", count)
     }
 
     /// Processes at most `most` jobs, or only counts them. Ctrl-C stops between two jobs and reports the
@@ -211,7 +215,7 @@ impl BulkOperation {
             biased;
             ended = self.rounds(session, most, false, &count) => ended,
             _ = tokio::signal::ctrl_c() => {
-                let so_far = self.so_far(count.get());
+                let so_far = self.progress_text(count.get());
                 print_stderr(&format!(
                     "interrupted: {so_far}, and maybe some of the next {JOBS_AT_ONCE}. To continue, run the same command again\n"
                 ));
@@ -238,7 +242,7 @@ impl BulkOperation {
         match self.rounds(session, most + 1, true, &count).await {
             Ok(_) => Ok(count.get() > most),
             Err(failure) if failure.exit == Exit::DENIED => {
-                Ok(session.client.count(&self.which()).await?.value.count > most)
+                Ok(session.client.count(&self.count_request()).await?.value.count > most)
             }
             Err(failure) => Err(failure),
         }
@@ -292,7 +296,7 @@ impl BulkOperation {
 
     /// Returns a progress bar after `done` jobs. It is hidden if the others can't be counted, as without the scope `read`.
     async fn progress(&self, session: &Session, done: u64, most: u64) -> ProgressBar {
-        match session.client.count(&self.which()).await {
+        match session.client.count(&self.count_request()).await {
             Ok(left) => progress_bar(left.value.count.saturating_add(done).min(most)),
             Err(_) => ProgressBar::hidden(),
         }
@@ -300,7 +304,7 @@ impl BulkOperation {
 
     /// Whether the servers also search their archives, as they do for a discard of more than failed jobs.
     pub(super) fn searches_archives(&self) -> bool {
-        self.deed == BulkDeed::Discard
+        self.deed == BulkVerb::Discard
             && self.filter.states.iter().any(|state| *state != JobState::Failed)
     }
 
@@ -308,13 +312,13 @@ impl BulkOperation {
         let request = BulkRequest { limit: page_size(most), ..self.request(true) };
         let mut found = session.client.bulk(request).await?.value;
         let has_more = found.next.is_some() && found.count < most;
-        if has_more && (self.deed == BulkDeed::Retry || self.searches_archives()) {
+        if has_more && (self.deed == BulkVerb::Retry || self.searches_archives()) {
             // A count would include the jobs that the action skips, and covers only one archive.
             let count = Cell::new(0);
             found = self.rounds(session, most, true, &count).await?;
             found.count = count.get();
         } else if has_more {
-            found.count = session.client.count(&self.which()).await?.value.count.min(most);
+            found.count = session.client.count(&self.count_request()).await?.value.count.min(most);
         }
 
         if found.count == 0 {
@@ -346,7 +350,7 @@ impl BulkOperation {
     }
 
     /// Returns the request that counts the same jobs.
-    fn which(&self) -> ListRequest {
+    fn count_request(&self) -> ListRequest {
         let JobFilter { queue, states, work_type, tags, mut past } = self.filter.clone();
         past.archived = self.searches_archives().then_some(true);
         let tags = tags.into_iter().collect();
@@ -355,16 +359,16 @@ impl BulkOperation {
         ListRequest { queue, states, work_type, tags, past, limit: 1, after: None }
     }
 
-    fn so_far(&self, count: u64) -> String {
+    fn progress_text(&self, count: u64) -> String {
         format!("{} {}", jobs(count), self.done())
     }
 
     fn done(&self) -> &'static str {
         match self.deed {
-            BulkDeed::Retry => "queued again",
-            BulkDeed::Cancel => "cancelled",
-            BulkDeed::Discard => "discarded",
-            BulkDeed::Change => "changed",
+            BulkVerb::Retry => "queued again",
+            BulkVerb::Cancel => "cancelled",
+            BulkVerb::Discard => "discarded",
+            BulkVerb::Change => "changed",
         }
     }
 
@@ -388,19 +392,19 @@ impl BulkOperation {
 
     fn report(&self, response: &BulkResponse) -> CommandOutput {
         let count = response.count;
-        let said = if response.dry_run {
+        let message = if response.dry_run {
             let ids: Vec<&str> = response.work_ids.iter().map(JobId::as_str).collect();
             let some =
                 if ids.is_empty() { String::new() } else { format!(", such as {}", ids.join(" ")) };
             format!("{} would be {}{some}", jobs(count), self.done())
         } else {
-            self.so_far(count)
+            self.progress_text(count)
         };
         CommandOutput {
             json: serde_json::to_vec(response).expect("plain data serializes").into(),
             items: None,
             plain: vec![count.to_string()],
-            table: Table { header: vec![], rows: vec![vec![said.into()]] },
+            table: Table { header: vec![], rows: vec![vec![message.into()]] },
         }
     }
 }
@@ -440,8 +444,8 @@ fn progress_bar(length: u64) -> ProgressBar {
 mod tests {
     use super::*;
 
-    fn bulk(deed: BulkDeed) -> BulkOperation {
-        BulkOperation::new(deed, JobFilter::default())
+    fn bulk(verb: BulkVerb) -> BulkOperation {
+        BulkOperation::new(verb, JobFilter::default())
     }
 
     #[test]
@@ -463,11 +467,11 @@ mod tests {
     #[test]
     fn what_was_done_is_a_number_for_scripts_and_a_sentence_for_people() {
         let body = r#"{"status":"retried","count":160,"next":null,"rev":9}"#;
-        let report = bulk(BulkDeed::Retry).report(&serde_json::from_str(body).unwrap());
+        let report = bulk(BulkVerb::Retry).report(&serde_json::from_str(body).unwrap());
         assert_eq!(report.plain, ["160"]);
         assert!(format!("{:?}", report.table.rows).contains("160 jobs queued again"));
         let body = r#"{"status":"cancelled","count":1,"work_ids":["a"],"dry_run":true,"next":null,"rev":9}"#;
-        let report = bulk(BulkDeed::Cancel).report(&serde_json::from_str(body).unwrap());
+        let report = bulk(BulkVerb::Cancel).report(&serde_json::from_str(body).unwrap());
         assert!(format!("{:?}", report.table.rows).contains("1 job would be cancelled, such as a"));
     }
 }

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use state::JobState;
-use wire::BulkDeed;
+use wire::BulkVerb;
 
 use super::bulk::{BulkOperation, SelectionArgs};
 use crate::cli::{
@@ -41,7 +41,7 @@ impl CancelArgs {
         let SelectionArgs { work_id, more, amount, dry_run, which } = self.selection;
         if !more.is_empty() {
             let ids = work_id.into_iter().chain(more);
-            return BulkOperation::of_any_state(BulkDeed::Cancel)
+            return BulkOperation::for_any_state(BulkVerb::Cancel)
                 .run_among(session, ids, dry_run)
                 .await;
         }
@@ -49,9 +49,9 @@ impl CancelArgs {
             let response = session.client.cancel(work_id).await?;
             return session.end(&settled::report(&response), Exit::OK);
         }
-        let deed = BulkDeed::Cancel;
-        let states = if self.state.is_empty() { deed.states(None) } else { self.state };
-        let bulk = BulkOperation::new(deed, which.filter(states));
+        let verb = BulkVerb::Cancel;
+        let states = if self.state.is_empty() { verb.states(None) } else { self.state };
+        let bulk = BulkOperation::new(verb, which.filter(states));
         let maximum = amount.maximum(session, &bulk, dry_run).await?;
         bulk.run(session, maximum, dry_run).await
     }

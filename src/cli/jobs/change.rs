@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use clap::{ArgGroup, Args};
 use quorate_client::Answer;
 use state::{JobState, QueueName};
-use wire::{BulkDeed, ChangeRequest, ChangeResponse, JobChanges, PAYLOAD_BYTES_MAX};
+use wire::{BulkVerb, ChangeRequest, ChangeResponse, JobChanges, PAYLOAD_BYTES_MAX};
 
 use super::bulk::{BulkOperation, SelectionArgs};
 use crate::{
@@ -125,7 +125,7 @@ impl ChangedJobsArgs {
             let bulk = BulkOperation {
                 change: Some(changes),
                 by,
-                ..BulkOperation::of_any_state(BulkDeed::Change)
+                ..BulkOperation::for_any_state(BulkVerb::Change)
             };
             return bulk.run_among(session, work_id.into_iter().chain(more), dry_run).await;
         }
@@ -134,12 +134,12 @@ impl ChangedJobsArgs {
             let response = session.client.change(request).await?;
             return session.end(&report(&response), Exit::OK);
         }
-        let deed = BulkDeed::Change;
-        let states = if self.state.is_empty() { deed.states(Some(&changes)) } else { self.state };
+        let verb = BulkVerb::Change;
+        let states = if self.state.is_empty() { verb.states(Some(&changes)) } else { self.state };
         let bulk = BulkOperation {
             change: Some(changes),
             by,
-            ..BulkOperation::new(deed, which.filter(states))
+            ..BulkOperation::new(verb, which.filter(states))
         };
         let maximum = amount.maximum(session, &bulk, dry_run).await?;
         bulk.run(session, maximum, dry_run).await
@@ -155,7 +155,7 @@ fn report(response: &Answer<ChangeResponse>) -> CommandOutput {
         json: response.body.clone(),
         items: None,
         plain: vec![done],
-        table: Table::of_pairs(pairs),
+        table: Table::from_pairs(pairs),
     }
 }
 

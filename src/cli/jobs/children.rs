@@ -32,7 +32,7 @@ pub(crate) struct ChildrenArgs {
     #[arg(long, value_name = "NAME", value_parser = StepName::parse)]
     name: Option<StepName>,
     /// Select children in this state; comma-separated or repeated.
-    #[arg(long = "state", value_name = "STATE", value_parser = states::of_child(), value_delimiter = ',')]
+    #[arg(long = "state", value_name = "STATE", value_parser = states::child_state(), value_delimiter = ',')]
     states: Vec<ChildState>,
 }
 
@@ -48,16 +48,16 @@ impl ChildrenArgs {
         let mut query =
             ChildrenQuery { name, states: states.clone(), limit, ..ChildrenQuery::default() };
         // Children finish between two pages, so only the smallest count is certain.
-        let (mut expected, mut shown, mut omission) = (u32::MAX, 0, None);
+        let (mut expected, mut printed, mut omission) = (u32::MAX, 0, None);
         loop {
             let response = session.client.children(&work_id, &query).await?;
             let ChildrenResponse { name, counts, digest, items, next, rev, .. } = &response.value;
-            (expected, shown) = (expected.min(selected(counts)), shown + items.len());
+            (expected, printed) = (expected.min(selected(counts)), printed + items.len());
             omission = omission.or_else(|| child_rows::omission(items));
             let page = child_rows::report(&response);
             if next.is_none() {
                 let rest = json!({"work_id": work_id, "name": name, "counts": counts, "digest": digest, "next": next, "rev": rev});
-                let note = format!("{name}: {}", child_rows::in_a_line(counts));
+                let note = format!("{name}: {}", child_rows::summary_line(counts));
                 pages.finish(&page, &rest, Some(&note))?;
                 break;
             }
@@ -67,7 +67,7 @@ impl ChildrenArgs {
             }
             (query.name, query.after) = (Some(name.clone()), *next);
         }
-        match ((expected as usize).saturating_sub(shown), omission) {
+        match ((expected as usize).saturating_sub(printed), omission) {
             (0, None) => Ok(Exit::OK),
             (0, Some(omission)) => Err(Failure::new(Exit::FAILED, "omitted", omission)),
             (hidden, omission) => {

@@ -52,22 +52,22 @@ enum GroupBy {
 impl CountArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
         let states = states::named(&self.states).unwrap_or_default();
-        let mut wanted = self.which.request(self.of_queue, states);
-        wanted.past.archived = self.archived.then_some(true);
+        let mut request = self.which.request(self.of_queue, states);
+        request.past.archived = self.archived.then_some(true);
 
         let response = match self.by {
-            None => session.client.count(&wanted).await?,
-            Some(GroupBy::State) => session.client.count_by_state(&wanted).await?,
+            None => session.client.count(&request).await?,
+            Some(GroupBy::State) => session.client.count_by_state(&request).await?,
         };
         if response.value.count == 0 {
-            suggest_archive(session, &wanted);
+            suggest_archive(session, &request);
         }
         session.end(&report(response), Exit::OK)
     }
 }
 
 fn report(Answer { value, body: json }: Answer<CountResponse>) -> CommandOutput {
-    let total = Table::of_pairs([("jobs", value.count.into())]);
+    let total = Table::from_pairs([("jobs", value.count.into())]);
     let Some(states) = value.states else {
         return CommandOutput {
             json,

@@ -6,7 +6,7 @@ use clap::Args;
 use quorate_client::ClientError;
 use state::{JobId, JobState, QueueName, Rev};
 use wire::{
-    BulkDeed, BulkDone, BulkResponse, Code, DiscardRequest, DiscardResponse, Discarded,
+    BulkResponse, BulkStatus, BulkVerb, Code, DiscardRequest, DiscardResponse, Discarded,
     DiscardedJobs,
 };
 
@@ -57,8 +57,8 @@ pub(crate) struct DiscardArgs {
 impl DiscardArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
         let SelectionArgs { work_id, more, amount, dry_run, which } = self.selection;
-        let deed = BulkDeed::Discard;
-        let of_any_state = BulkOperation::of_any_state(deed);
+        let verb = BulkVerb::Discard;
+        let of_any_state = BulkOperation::for_any_state(verb);
         if let Some(work_id) = work_id {
             if more.is_empty() && !dry_run {
                 return discard_job(session, work_id).await;
@@ -73,11 +73,11 @@ impl DiscardArgs {
         let finished = of_any_state.filter.states;
         let states = match states::named(&self.state) {
             None => finished.clone(),
-            Some(named) if named.is_empty() => deed.states(None),
+            Some(named) if named.is_empty() => verb.states(None),
             Some(named) => named,
         };
         let is_any_state = finished.iter().all(|state| states.contains(state));
-        let bulk = BulkOperation::new(deed, which.clone().filter(states));
+        let bulk = BulkOperation::new(verb, which.clone().filter(states));
         let maximum = amount.maximum(session, &bulk, dry_run).await?;
 
         // This call needs only the scope `work`.
@@ -127,7 +127,7 @@ async fn discard_each(
     }
 
     let response = BulkResponse {
-        status: BulkDone::Discarded,
+        status: BulkStatus::Discarded,
         count,
         work_ids: Vec::new(),
         next: None,
@@ -209,9 +209,9 @@ fn after(failure: Failure, count: u64) -> Failure {
     if count == 0 {
         return failure;
     }
-    let told =
+    let failure =
         failure.map_message(|message| format!("{message}\n{} discarded before that", jobs(count)));
-    told.with("count", count)
+    failure.with("count", count)
 }
 
 fn report(response: &DiscardResponse) -> CommandOutput {
@@ -225,6 +225,6 @@ fn report(response: &DiscardResponse) -> CommandOutput {
         json: serde_json::to_vec(response).expect("plain data serializes").into(),
         items: None,
         plain: vec![response.count.to_string()],
-        table: Table::of_pairs(pairs),
+        table: Table::from_pairs(pairs),
     }
 }

@@ -12,7 +12,7 @@ use crate::cli::{
     input::{filter::FilterArgs, states},
     output::{
         pages::{PagePrinter, items_of},
-        report::{Cell, CommandOutput, Table, gist, shortened},
+        report::{Cell, CommandOutput, Table, main_line, shortened},
         times::{from_now, now_ms},
     },
     session::Session,
@@ -54,9 +54,9 @@ impl ErrorsArgs {
         } else {
             " <the same filters>".to_owned()
         };
-        let wanted =
+        let request =
             ListRequest { limit: self.limit, ..self.which.request(self.of_queue, self.states) };
-        let response = session.client.errors(&wanted).await?;
+        let response = session.client.errors(&request).await?;
         let note = match response.value.errors.first() {
             Some(first) => format!(
                 "To run the jobs of a group again: queue retry{filters} --error-group {} --all",
@@ -79,7 +79,7 @@ fn report(response: &Answer<ErrorsResponse>) -> CommandOutput {
         items: Some(items_of(&response.body, "errors")),
         plain: errors
             .iter()
-            .map(|group| format!("{} {} {}", group.id, group.count, gist(&group.error)))
+            .map(|group| format!("{} {} {}", group.id, group.count, main_line(&group.error)))
             .collect(),
         table: Table::list(
             ["GROUP", "JOBS", "QUEUES", "FIRST", "LAST", "LAST JOB", "ERROR"],
@@ -96,7 +96,7 @@ fn row(group: &ErrorGroup, now_ms: u64) -> [Cell; 7] {
         from_now(group.first_at_ms, now_ms).into(),
         from_now(group.last_at_ms, now_ms).into(),
         (&group.work_id).into(),
-        Cell::filling(gist(group.label.as_ref().unwrap_or(&group.error))),
+        Cell::filling(main_line(group.label.as_ref().unwrap_or(&group.error))),
     ]
 }
 

@@ -17,8 +17,8 @@ use crate::{
             child_rows,
             job_table::current_error,
             report::{
-                Cell, CommandOutput, Table, for_people, gist, print_stderr, serde_name, shortened,
-                state_name,
+                Cell, CommandOutput, Table, for_people, main_line, print_stderr, serde_name,
+                shortened, state_name,
             },
             times::{dated, now_ms},
         },
@@ -77,7 +77,7 @@ pub(super) async fn show(
     let omission = response.value.job.result_omitted.as_ref();
     let exit = match wait {
         Some(_) if omission.is_some() => Exit::FAILED,
-        Some(_) => Exit::of_job(&response.value.job),
+        Some(_) => Exit::from_job(&response.value.job),
         None => Exit::OK,
     };
 
@@ -102,7 +102,7 @@ pub(super) fn report(response: &Answer<GetResponse>) -> CommandOutput {
         json: response.body.clone(),
         items: None,
         plain: vec![format!("{} {}", job.work_id, state_name(job.state))],
-        table: Table::of_pairs(pairs(job, response.value.saved.as_ref())),
+        table: Table::from_pairs(pairs(job, response.value.saved.as_ref())),
     }
 }
 
@@ -122,12 +122,17 @@ fn pairs(job: &Job, saved: Option<&SavedSummary>) -> Vec<(&'static str, Cell)> {
         ("dead letter of", job.dead_letter_of.as_ref().and_then(|queue| plain(queue))),
         ("group", job.group.as_ref().and_then(|group| plain(group))),
         ("share", job.share.as_ref().and_then(|share| plain(share))),
-        ("tags", some(job.tags.iter().map(|(key, value)| format!("{key}={value}")))),
+        ("tags", join_nonempty(job.tags.iter().map(|(key, value)| format!("{key}={value}")))),
         ("needs", (!job.needs.is_empty()).then(|| json(&job.needs))),
         ("after", (!job.depends_on.is_empty()).then(|| cut(&names(&job.depends_on), LINE_MAX))),
         ("added", at(job.added_at_ms)),
         // The line of a wait shows its deadline, if it has one.
-        ("ready", at(job.run_at_ms.filter(|_| saved.is_none_or(|it| it.waiting_for.is_none())))),
+        (
+            "ready",
+            at(job
+                .run_at_ms
+                .filter(|_| saved.is_none_or(|saved_summary| saved_summary.waiting_for.is_none()))),
+        ),
         ("started", at(last.filter(|_| !waits).map(|attempt| attempt.claimed_at_ms))),
         ("ended", at(job.ended_at_ms)),
         ("attempts", attempts(job)),
@@ -146,7 +151,7 @@ fn pairs(job: &Job, saved: Option<&SavedSummary>) -> Vec<(&'static str, Cell)> {
     ];
     let pairs = pairs.into_iter().filter_map(|(name, value)| Some((name, Cell::from(value?))));
     let attempts =
-        job.attempts.iter().map(|attempt| ("attempt", in_a_line(attempt, now_ms).into()));
+        job.attempts.iter().map(|attempt| ("attempt", attempt_line(attempt, now_ms).into()));
     let changes =
         job.changes.iter().map(|change| ("changed", change_in_a_line(change, now_ms).into()));
     let is = [("work_id", (&job.work_id).into()), ("state", Cell::state(job.state))];
@@ -164,20 +169,28 @@ fn saved_pairs(saved: &SavedSummary, has_ended: bool, now_ms: u64) -> Vec<(&'sta
             .chain(lines.into_iter().skip(hidden))
             .map(move |line| (label, Cell::from(line)))
     };
-    let steps = saved
-        .steps
-        .iter()
-        .map(|it| format!("{}: {} bytes, {}", it.name, it.bytes, dated(it.saved_at_ms, now_ms)));
+    let steps = saved.steps.iter().map(|step_summary| {
+        format!(
+            "{}: {} bytes, {}",
+            step_summary.name,
+            step_summary.bytes,
+            dated(step_summary.saved_at_ms, now_ms)
+        )
+    });
     let waits = saved.waits.iter().map(|wait| wait_in_a_line(wait, now_ms));
     let checkpoint = saved.checkpoint_at_ms.map(|at| {
         let value = cut(saved.checkpoint.get(), JSON_MAX);
         ("checkpoint", format!("{}: {value}, {}", saved.number, dated(at, now_ms)).into())
     });
     let failed = saved.failed_steps.iter().map(|step| failed_step_in_a_line(step, has_ended));
-    let messages = saved
-        .unread_messages
-        .iter()
-        .map(|it| format!("{}: {} bytes, {}", it.topic, it.bytes, dated(it.sent_at_ms, now_ms)));
+    let messages = saved.unread_messages.iter().map(|unread_message| {
+        format!(
+            "{}: {} bytes, {}",
+            unread_message.topic,
+            unread_message.bytes,
+            dated(unread_message.sent_at_ms, now_ms)
+        )
+    });
     let counts = [("dropped messages", saved.dropped_messages), ("restarts", saved.restarts)];
     let started = saved.started_steps.iter().map(|name| format!("{name}: no outcome is saved"));
     let stopped = saved.stopped.iter().map(|stop| {
@@ -212,8 +225,12 @@ fn failed_step_in_a_line(
 
 /// `embargo: sleeping until 2026-12-21 03:00:05 (in 1 min 3 s)`.
 fn wait_in_a_line(wait: &WaitSummary, now_ms: u64) -> String {
-    let topics = some(wait.topics.iter().map(ToString::to_string)).map(|it| format!(" ({it})"));
-    let children = wait.children.as_ref().map(|it| format!(" ({})", child_rows::in_a_line(it)));
+    let topics =
+        join_nonempty(wait.topics.iter().map(ToString::to_string)).map(|text| format!(" ({text})"));
+    let children = wait
+        .children
+        .as_ref()
+        .map(|child_counts| format!(" ({})", child_rows::summary_line(child_counts)));
     let status = match (wait.status, wait.sleep) {
         (WaitStatus::Waiting, _) if children.is_some() => "waiting for its children",
         (WaitStatus::Signalled, _) if children.is_some() => "finished",
@@ -229,7 +246,7 @@ fn wait_in_a_line(wait: &WaitSummary, now_ms: u64) -> String {
     format!("{}: {status}{detail}{}", wait.name, until.unwrap_or_default())
 }
 
-fn some(parts: impl Iterator<Item = String>) -> Option<String> {
+fn join_nonempty(parts: impl Iterator<Item = String>) -> Option<String> {
     let parts: Vec<String> = parts.collect();
     (!parts.is_empty()).then(|| cut(&parts.join(", "), LINE_MAX))
 }
@@ -253,11 +270,11 @@ fn cut(text: &str, longest: usize) -> String {
 }
 
 /// `2: w1, 2026-12-21 03:00:05 (1 min 3 s ago), failed after 1.5 s: boom`.
-fn in_a_line(attempt: &Attempt, now_ms: u64) -> String {
+fn attempt_line(attempt: &Attempt, now_ms: u64) -> String {
     let how = attempt.end.map_or_else(|| "running".to_owned(), |end| serde_name(&end));
     let took = attempt.ended_at_ms.map(|end| end.saturating_sub(attempt.claimed_at_ms));
     let took = took.map_or_else(String::new, |took| format!(" after {}", for_people(took)));
-    let error = attempt.error.as_deref().or(attempt.reason.as_deref()).map(gist);
+    let error = attempt.error.as_deref().or(attempt.reason.as_deref()).map(main_line);
     let error =
         error.map_or_else(String::new, |error| format!(": {}", shortened(&error, LINE_MAX)));
     let Attempt { attempt: number, node_id, .. } = attempt;

@@ -59,9 +59,9 @@ fn report(response: &Answer<HistoryResponse>) -> CommandOutput {
 
 fn table(jobs: &[Job]) -> Table {
     if jobs.is_empty() {
-        return Table::of_pairs([("history", "no finished jobs".into())]);
+        return Table::from_pairs([("history", "no finished jobs".into())]);
     }
-    job_table::of(jobs)
+    job_table::build(jobs)
 }
 
 #[cfg(test)]

@@ -40,7 +40,7 @@ use crate::{
         input::{
             job_defaults::JobDefaults,
             job_file::{self, FileOptions, ImportError},
-            line_hints::{HintPrinter, of_line},
+            line_hints::{HintPrinter, hint_for_line},
         },
         output::report::{CommandOutput, Table, cannot_print, for_people, jobs, print},
         session::Session,
@@ -93,9 +93,9 @@ struct FinishedBatch {
 /// Waits for the response to the oldest batch in flight; returns `None` at once if there is none. Dropping the
 /// future loses nothing.
 async fn oldest_response(under_way: &mut VecDeque<SentBatch>) -> Option<FinishedBatch> {
-    let answer = (&mut under_way.front_mut()?.answer).await;
+    let response = (&mut under_way.front_mut()?.answer).await;
     let SentBatch { lines, ids, .. } = under_way.pop_front()?;
-    Some(FinishedBatch { lines, ids, answer })
+    Some(FinishedBatch { lines, ids, answer: response })
 }
 
 impl Import {
@@ -198,7 +198,7 @@ impl Import {
         progress: &ProgressBar,
     ) -> Result<(), Failure> {
         let response = match answered.answer {
-            Ok(response) => response.map_err(|error| of_line(error, &answered.lines))?,
+            Ok(response) => response.map_err(|error| hint_for_line(error, &answered.lines))?,
             Err(error) => return Err(Failure::new(Exit::FAILED, "internal", error.to_string())),
         };
         let added = |item: &Item<AddedItem>| match item {
@@ -279,7 +279,7 @@ fn send(session: &Session, batch: Batch, successes: Arc<AtomicU64>) -> SentBatch
     let client = session.client.clone();
     let ids = batch.jobs.iter().map(|job| job.work_id.clone()).collect();
     let request = AddBatchRequest { items: batch.jobs, atomic: true, request_id: None };
-    let answer = tokio::spawn(async move {
+    let response = tokio::spawn(async move {
         loop {
             let before = successes.load(Ordering::Relaxed);
             match client.add_batch(request.clone()).await {
@@ -293,7 +293,7 @@ fn send(session: &Session, batch: Batch, successes: Arc<AtomicU64>) -> SentBatch
             }
         }
     });
-    SentBatch { lines: batch.lines, ids, answer }
+    SentBatch { lines: batch.lines, ids, answer: response }
 }
 
 /// The work of the thread that reads ahead.
@@ -329,7 +329,7 @@ impl Reading {
 
         let mut batches = BatchReader::new(file.jobs()?, &self.import_id, self.defaults).peekable();
         if batches.peek().is_none() {
-            job_file::note_no_jobs(&self.path, &self.progress);
+            job_file::record_no_jobs(&self.path, &self.progress);
         }
         let mut is_first = true;
         while let Some(batch) = batches.next().transpose()? {
@@ -354,10 +354,10 @@ mod tests {
     #[test]
     fn a_refused_item_names_its_line() {
         let error = ApiError::new(Code::IdConflict, "Another job has this id.").at("items", 1);
-        let failure = of_line(ClientError::Api(Box::new(error)), &[4, 7, 8]);
+        let failure = hint_for_line(ClientError::Api(Box::new(error)), &[4, 7, 8]);
         assert_eq!(failure.exit, Exit::CONFLICT);
         assert_eq!(failure.render(false), "error: line 7: Another job has this id (id_conflict)\n");
-        let lost = of_line(ClientError::Unknown { reason: "gone".into() }, &[4, 7, 8]);
+        let lost = hint_for_line(ClientError::Unknown { reason: "gone".into() }, &[4, 7, 8]);
         assert!(lost.render(false).starts_with("error: lines 4 to 8: the outcome is unknown"));
     }
 

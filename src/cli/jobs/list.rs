@@ -74,12 +74,12 @@ impl ListArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
         let mut left = if self.all { u64::MAX } else { self.limit };
         let form = self.form();
-        let mut wanted = self.request();
+        let mut request = self.request();
         let mut pages = PagePrinter::new(session.style, "items");
         let mut has_jobs = false;
         loop {
-            wanted.limit = page_size(left);
-            let response = session.client.list_as(&wanted, form).await?;
+            request.limit = page_size(left);
+            let response = session.client.list_as(&request, form).await?;
             left = left.saturating_sub(response.value.items.len() as u64);
             let is_empty = response.value.items.is_empty();
             has_jobs |= !is_empty;
@@ -87,9 +87,9 @@ impl ListArgs {
             if left == 0 || response.value.next.is_none() {
                 let list = &response.value;
                 let rest = json!({"next": list.next, "rev": list.rev});
-                pages.finish(&report(&response), &rest, note(list, has_jobs).as_deref())?;
+                pages.finish(&report(&response), &rest, footer(list, has_jobs).as_deref())?;
                 if !has_jobs && form.retrying.is_none() {
-                    suggest_archive(session, &wanted);
+                    suggest_archive(session, &request);
                 }
                 return Ok(Exit::OK);
             }
@@ -97,7 +97,7 @@ impl ListArgs {
             if !is_empty && pages.print(&report(&response))? == StdoutState::Gone {
                 return Ok(Exit::OK);
             }
-            wanted.after = response.value.next;
+            request.after = response.value.next;
         }
     }
 
@@ -119,14 +119,14 @@ impl ListArgs {
 
 /// Mentions `--archived` after a search that found nothing, if it may have been for old jobs. Scripts get no hint, because they
 /// often poll.
-pub(super) fn suggest_archive(session: &Session, wanted: &ListRequest) {
-    let past = &wanted.past;
+pub(super) fn suggest_archive(session: &Session, request: &ListRequest) {
+    let past = &request.past;
     let times =
         [past.added_before_ms, past.added_since_ms, past.ended_before_ms, past.ended_since_ms];
     let is_specific =
-        past.share.is_some() || !wanted.tags.is_empty() || times.iter().any(Option::is_some);
+        past.share.is_some() || !request.tags.is_empty() || times.iter().any(Option::is_some);
     let includes_finished =
-        wanted.states.is_empty() || wanted.states.iter().any(|state| state.is_terminal());
+        request.states.is_empty() || request.states.iter().any(|state| state.is_terminal());
 
     let is_for_people = session.style.format == Format::Table;
     if is_for_people && is_specific && includes_finished && past.archived.is_none() {
@@ -135,7 +135,7 @@ pub(super) fn suggest_archive(session: &Session, wanted: &ListRequest) {
 }
 
 /// Returns the note below the last page. `has_jobs` says whether any page had jobs.
-fn note(list: &ListResponse, has_jobs: bool) -> Option<String> {
+fn footer(list: &ListResponse, has_jobs: bool) -> Option<String> {
     match &list.next {
         Some(next) => Some(format!(
             "There are more jobs: use --limit N or --all, or continue with --after {next}."
@@ -151,7 +151,7 @@ fn report(response: &Answer<ListResponse>) -> CommandOutput {
         json: response.body.clone(),
         items: Some(items_of(&response.body, "items")),
         plain: jobs.iter().map(|job| job.work_id.to_string()).collect(),
-        table: job_table::of(jobs),
+        table: job_table::build(jobs),
     }
 }
 
@@ -179,10 +179,10 @@ mod tests {
     #[test]
     fn people_are_told_that_there_are_more() {
         let mut list = answer().value;
-        assert!(note(&list, true).unwrap().contains("--after c1-2"));
+        assert!(footer(&list, true).unwrap().contains("--after c1-2"));
         list.next = None;
         list.items.clear();
-        assert_eq!(note(&list, true), None, "an earlier page had jobs");
-        assert_eq!(note(&list, false).unwrap(), "no jobs");
+        assert_eq!(footer(&list, true), None, "an earlier page had jobs");
+        assert_eq!(footer(&list, false).unwrap(), "no jobs");
     }
 }

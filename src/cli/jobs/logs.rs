@@ -68,8 +68,8 @@ impl LogsArgs {
         if self.delete {
             return self.delete(session).await;
         }
-        let shown = Box::pin(self.show(session));
-        if self.follow { while_stdout_is_read(shown).await } else { shown.await }
+        let printing = Box::pin(self.show(session));
+        if self.follow { while_stdout_is_read(printing).await } else { printing.await }
     }
 
     async fn show(&self, session: &Session) -> Result<Exit, Failure> {
@@ -96,8 +96,8 @@ impl LogsArgs {
             if printer.is_closed() {
                 return Ok(Exit::OK);
             }
-            let has_ended = job.as_ref().is_some_and(|it: &Option<GetResponse>| {
-                it.as_ref().is_none_or(|it| is_terminal(it.job.state))
+            let has_ended = job.as_ref().is_some_and(|response: &Option<GetResponse>| {
+                response.as_ref().is_none_or(|response| is_terminal(response.job.state))
             });
             if is_arriving {
                 sleep(ARRIVAL_INTERVAL).await;
@@ -134,14 +134,18 @@ impl LogsArgs {
                 if is_optional { timeout(LEADER_TIMEOUT, get).await.ok() } else { Some(get.await) };
             let current = match response {
                 Some(Ok(response)) => Some(response.value),
-                Some(Err(ClientError::Api(it))) if is_optional && it.code == Code::NotFound => None,
-                Some(Err(error)) if !(is_optional && error.may_be_answered_yet()) => {
+                Some(Err(ClientError::Api(error)))
+                    if is_optional && error.code == Code::NotFound =>
+                {
+                    None
+                }
+                Some(Err(error)) if !(is_optional && error.may_still_get_response()) => {
                     printer.end_line()?;
                     return Err(error.into());
                 }
                 _ => {
                     printer.end_line()?;
-                    printer.note(
+                    printer.print_note(
                         "warning: no leader responds; the job's error and progress are missing",
                     );
                     None
@@ -149,7 +153,7 @@ impl LogsArgs {
             };
             if let Some(current) = current
                 .as_ref()
-                .filter(|it| self.follow && !has_output && !is_terminal(it.job.state))
+                .filter(|response| self.follow && !has_output && !is_terminal(response.job.state))
             {
                 printer.fallback(&progress.while_running(&current.job, reader.is_some()))?;
             }
@@ -170,45 +174,47 @@ impl LogsArgs {
         response: Option<&GetResponse>,
     ) -> Result<Exit, Failure> {
         let (job, has_output) =
-            (response.map(|it| &it.job), reader.is_some_and(LogReader::has_output));
+            (response.map(|response| &response.job), reader.is_some_and(LogReader::has_output));
         let error = job.filter(|job| is_terminal(job.state)).and_then(|job| job.error.as_deref());
         printer.end_line()?;
         match (job, error) {
             (Some(job), _) if !has_output => printer.fallback(&progress.rest(job))?,
             (Some(job), Some(error)) if job.state != JobState::Completed => {
-                printer.note(&format!("error: {}", progress::summary(error, printer.recent())));
+                printer
+                    .print_note(&format!("error: {}", progress::summary(error, printer.recent())));
             }
             (Some(job), None) if self.follow && job.state != JobState::Completed => {
-                printer.note(&format!("--- the job is {}", job.state.as_str()));
+                printer.print_note(&format!("--- the job is {}", job.state.as_str()));
             }
             _ => {}
         }
         let listing = reader.map(LogReader::listing);
-        let unreachable = listing.map_or(&[][..], |it| &it.unreachable);
+        let unreachable = listing.map_or(&[][..], |response| &response.unreachable);
         if !unreachable.is_empty() {
             let servers = readable(&unreachable.join(", "));
-            printer.note(&format!(
+            printer.print_note(&format!(
                 "warning: no response from {servers}; output that no other server has is missing"
             ));
         }
         if printer.is_empty() && !has_output {
-            printer.note("the job has no saved output");
+            printer.print_note("the job has no saved output");
         }
         // A command's output is also in its progress.
-        if !has_output && job.is_some_and(|it| !it.attempts.is_empty() && it.progress.is_none()) {
-            printer.note("hint: Python tasks store their output with `logs=True`, TypeScript tasks with `logs: true`");
+        if !has_output && job.is_some_and(|job| !job.attempts.is_empty() && job.progress.is_none())
+        {
+            printer.print_note("hint: Python tasks store their output with `logs=True`, TypeScript tasks with `logs: true`");
         }
-        let exit = job.filter(|_| self.follow).map_or(Exit::OK, Exit::of_job);
+        let exit = job.filter(|_| self.follow).map_or(Exit::OK, Exit::from_job);
         let Some((output, gaps)) = printer.into_collected() else { return Ok(exit) };
         let body = json!({
             "work_id": self.work_id,
-            "state": job.map(|job| job.state).or(listing.and_then(|it| it.state)),
+            "state": job.map(|job| job.state).or(listing.and_then(|response| response.state)),
             "output": output.trim_end_matches('\n'),
             "error": error,
-            "attempts": listing.map_or(&[][..], |it| &it.attempts),
+            "attempts": listing.map_or(&[][..], |response| &response.attempts),
             "gaps": gaps,
             "unreachable": unreachable,
-            "rev": response.map(|it| it.rev).max(listing.map(|it| it.rev)),
+            "rev": response.map(|response| response.rev).max(listing.map(|response| response.rev)),
         });
         let report = CommandOutput {
             json: body.to_string().into(),
@@ -259,7 +265,7 @@ async fn outlasting_outages<T, F: Future<Output = Result<T, ClientError>>>(
     let mut deadline = None;
     loop {
         match call().await {
-            Err(error) if follows && error.may_be_answered_yet() => {
+            Err(error) if follows && error.may_still_get_response() => {
                 let deadline = *deadline.get_or_insert_with(|| {
                     print_stderr("warning: the cluster doesn't respond; trying for two minutes\n");
                     Instant::now() + OUTAGE_TIMEOUT

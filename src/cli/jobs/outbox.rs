@@ -67,7 +67,7 @@ impl OutboxArgs {
             runtime.map_err(|error| Failure::new(Exit::FAILED, "runtime", error.to_string()))?;
         let ended = match self.command {
             OutboxCommand::Schema => {
-                print(SCHEMA).map(|()| Exit::OK).map_err(|it| cannot_print(&it))
+                print(SCHEMA).map(|()| Exit::OK).map_err(|error| cannot_print(&error))
             }
             OutboxCommand::Relay => {
                 runtime.block_on(relay(&self.database(environment)?, config, style))
@@ -98,8 +98,12 @@ async fn relay(
     style: OutputStyle,
 ) -> Result<Exit, Failure> {
     let mut signals = Signals::new()?;
-    let cluster =
-        client(&config.addresses, REQUEST_TIMEOUT, Duration::ZERO, &Credentials::of(config)?)?;
+    let cluster = client(
+        &config.addresses,
+        REQUEST_TIMEOUT,
+        Duration::ZERO,
+        &Credentials::from_config(config)?,
+    )?;
     let format = if style.is_json() { LogFormat::Json } else { LogFormat::Text };
     logging::start("outbox=info,quorate_client=warn", format, style);
     outbox::relay(database, &cluster, signals.next()).await.map_err(failure)?;
@@ -115,19 +119,24 @@ async fn status(database: &Database, is_check: bool, style: OutputStyle) -> Resu
         vec![("waiting", status.waiting.to_string()), ("rejected", status.rejected.to_string())];
     lines.extend(status.oldest_age_ms.map(|ms| ("oldest", for_people(ms))));
     lines.extend((status.held_queues > 0).then(|| ("held_queues", status.held_queues.to_string())));
-    lines.extend(
-        status
-            .held
-            .iter()
-            .map(|it| ("held", format!("{}: {} waiting, from seq {}", it.queue, it.rows, it.seq))),
-    );
-    lines.extend(status.errors.iter().map(|it| ("error", format!("seq {}: {}", it.seq, it.error))));
-    lines.extend(status.problems.iter().map(|it| ("problem", it.clone())));
+    lines.extend(status.held.iter().map(|held_queue| {
+        (
+            "held",
+            format!(
+                "{}: {} waiting, from seq {}",
+                held_queue.queue, held_queue.rows, held_queue.seq
+            ),
+        )
+    }));
+    lines.extend(status.errors.iter().map(|rejected_row| {
+        ("error", format!("seq {}: {}", rejected_row.seq, rejected_row.error))
+    }));
+    lines.extend(status.problems.iter().map(|problem| ("problem", problem.clone())));
     let output = CommandOutput {
         json: serde_json::to_vec(&status).expect("it has only text keys").into(),
         items: None,
         plain: lines.iter().map(|(name, text)| format!("{name} {}", readable(text))).collect(),
-        table: Table::of_pairs([("table", status.table.clone())].into_iter().chain(lines).map(
+        table: Table::from_pairs([("table", status.table.clone())].into_iter().chain(lines).map(
             |(name, text)| (name, if name == "problem" { Cell::bad(text) } else { text.into() }),
         )),
     };

@@ -6,7 +6,7 @@ use clap::Args;
 use quorate_client::{Answer, ClientError};
 use serde_json::{Value, json};
 use state::{JobId, JobState, QueueName, StepName};
-use wire::{BulkDeed, Retried, RetriedJobs, RetryRequest, RetryResponse, SavedSummary};
+use wire::{BulkVerb, Retried, RetriedJobs, RetryRequest, RetryResponse, SavedSummary};
 
 use super::bulk::{BulkOperation, JobLimitArgs};
 use crate::cli::{
@@ -92,7 +92,7 @@ impl RetryArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
         let Self { dry_run, ignore_dependencies, .. } = self;
         let bulk =
-            BulkOperation { ignore_dependencies, ..BulkOperation::of_any_state(BulkDeed::Retry) };
+            BulkOperation { ignore_dependencies, ..BulkOperation::for_any_state(BulkVerb::Retry) };
         let once = |which| {
             retry_once(
                 session,
@@ -139,7 +139,7 @@ impl RetryArgs {
 async fn retry_once(session: &Session, request: RetryRequest) -> Result<Exit, Failure> {
     let get = async || match &request.which {
         Retried::Job { work_id } if request.fresh || request.from.is_some() => {
-            session.client.get(work_id, Duration::ZERO).await.ok().map(|it| it.value)
+            session.client.get(work_id, Duration::ZERO).await.ok().map(|response| response.value)
         }
         _ => None,
     };
@@ -148,19 +148,21 @@ async fn retry_once(session: &Session, request: RetryRequest) -> Result<Exit, Fa
         Ok(response) => response,
         Err(error) => return Err(explained(session, &request.which, error).await),
     };
-    if let (Retried::Jobs(asked), Some(skipped)) = (&request.which, response.value.skipped) {
-        print_stderr(&BulkOperation::of_any_state(BulkDeed::Retry).skipped(skipped as u64));
+    if let (Retried::Jobs(selection), Some(skipped)) = (&request.which, response.value.skipped) {
+        print_stderr(&BulkOperation::for_any_state(BulkVerb::Retry).skipped(skipped as u64));
         // Below the limit, only the skipped jobs are left.
-        response.value.more &= response.value.count >= asked.limit as usize;
+        response.value.more &= response.value.count >= selection.limit as usize;
     }
     if let Some(before) = before {
         if request.fresh {
             warn_of_discarded(&before, None);
-        } else if let Some(after) = get().await.filter(|it| it.job.state != JobState::Completed) {
+        } else if let Some(after) =
+            get().await.filter(|response| response.job.state != JobState::Completed)
+        {
             warn_of_discarded(&before, after.saved.as_ref());
         }
     }
-    let note = note(response.value.count, &response.value);
+    let note = summary(response.value.count, &response.value);
     // The only page is printed as it came.
     PagePrinter::new(session.style, "work_ids").finish(
         &report(&response),
@@ -241,12 +243,12 @@ async fn retry_many(
         left = left.saturating_sub(round.count as u64);
         if left == 0 || round.count < limit as usize {
             if let Some(skipped) = round.skipped.filter(|_| left > 0) {
-                let bulk = BulkOperation::of_any_state(BulkDeed::Retry);
+                let bulk = BulkOperation::for_any_state(BulkVerb::Retry);
                 print_stderr(&bulk.skipped(skipped as u64));
             }
             let rest = json!({"status": round.status, "count": count, "dry_run": false,
                               "more": round.more, "rev": round.rev});
-            pages.finish(&without_table(&response), &rest, Some(&note(count, round)))?;
+            pages.finish(&without_table(&response), &rest, Some(&summary(count, round)))?;
             return Ok(Exit::OK);
         }
         // Continue even if the reader closed the pipe: the user still wants the jobs retried.
@@ -291,7 +293,7 @@ fn without_table(response: &Answer<RetryResponse>) -> CommandOutput {
     CommandOutput { table: Table::default(), ..report(response) }
 }
 
-fn note(count: usize, response: &RetryResponse) -> String {
+fn summary(count: usize, response: &RetryResponse) -> String {
     let done = if response.dry_run { "would be queued again" } else { "queued again" };
     let more = if response.more { "; there are more: use --limit N or --all" } else { "" };
     format!("{} {done}{more}", jobs(count as u64))
@@ -310,15 +312,15 @@ mod tests {
 
     #[test]
     fn a_retry_is_ids_for_scripts_and_a_count_for_people() {
-        let answer = answer(
+        let response = answer(
             r#"{"status":"retried","count":2,"work_ids":["a","b"],"dry_run":true,"more":true,"rev":9}"#,
         );
-        let report = report(&answer);
+        let report = report(&response);
         assert_eq!(
             (report.plain.join(" "), report.items.unwrap().join(" ")),
             ("a b".into(), r#""a" "b""#.into())
         );
-        let note = note(2, &answer.value);
+        let note = summary(2, &response.value);
         assert_eq!(note, "2 jobs would be queued again; there are more: use --limit N or --all");
     }
 
@@ -326,10 +328,10 @@ mod tests {
     fn a_round_that_fails_says_what_was_done_before_it() {
         let failure = || Failure::usage("it is broken");
         assert_eq!(after(failure(), 0), failure());
-        let told = after(failure(), 2000).render(true);
+        let reported = after(failure(), 2000).render(true);
         assert!(
-            told.contains("2000 jobs queued again") && told.contains(r#""count":2000"#),
-            "{told}"
+            reported.contains("2000 jobs queued again") && reported.contains(r#""count":2000"#),
+            "{reported}"
         );
     }
 

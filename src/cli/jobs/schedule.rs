@@ -147,7 +147,7 @@ impl ScheduleArgs {
             ScheduleCommand::List => return list(session).await,
             ScheduleCommand::Show(NameArg { schedule }) => {
                 let response = client.schedule(&schedule, 1).await?;
-                return session.end(&whole(&response), Exit::OK);
+                return session.end(&full_output(&response), Exit::OK);
             }
             ScheduleCommand::Next(NextArgs { of, limit }) => {
                 let response = client.schedule(&of.schedule, limit).await?;
@@ -175,7 +175,7 @@ impl SetArgs {
         if let Some(hint) = &response.value.hint {
             print_stderr(&format!("hint: {hint}\n"));
         }
-        session.end(&whole(&response), Exit::OK)
+        session.end(&full_output(&response), Exit::OK)
     }
 
     fn request(self) -> Result<SetScheduleRequest, Failure> {
@@ -293,7 +293,7 @@ fn times(response: &Answer<ScheduleResponse>) -> CommandOutput {
     }
 }
 
-fn whole(response: &Answer<ScheduleResponse>) -> CommandOutput {
+fn full_output(response: &Answer<ScheduleResponse>) -> CommandOutput {
     let (schedule, now_ms) = (&response.value.schedule, now_ms());
     let done = response.value.status.as_ref().map(serde_name);
     let missed = match schedule.missed_max {
@@ -318,7 +318,7 @@ fn whole(response: &Answer<ScheduleResponse>) -> CommandOutput {
         plain: vec![
             done.unwrap_or_else(|| format!("{} {}", schedule.schedule, describe(schedule))),
         ],
-        table: Table::of_pairs(pairs),
+        table: Table::from_pairs(pairs),
     }
 }
 
@@ -336,7 +336,7 @@ fn done(response: &Answer<ScheduleOperated>) -> CommandOutput {
         json: response.body.clone(),
         items: None,
         plain: vec![work_id.as_ref().map_or(done, ToString::to_string)],
-        table: Table::of_pairs(pairs),
+        table: Table::from_pairs(pairs),
     }
 }
 
@@ -353,8 +353,8 @@ mod tests {
         let response = Answer { value: serde_json::from_str(BODY).unwrap(), body: BODY.into() };
         let report = times(&response);
         assert_eq!(report.plain, ["2026-12-22T03:00:00+01:00", "2026-12-23T03:00:00+01:00"]);
-        assert_eq!(whole(&response).plain, ["created"]);
-        let rows = format!("{:?}", whole(&response).table.rows);
+        assert_eq!(full_output(&response).plain, ["created"]);
+        let rows = format!("{:?}", full_output(&response).table.rows);
         assert!(rows.contains("0 3 * * * Europe/Berlin"), "{rows}");
     }
 }

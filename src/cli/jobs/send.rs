@@ -44,7 +44,7 @@ impl SendArgs {
             value.map(|given| input::json("--value", &given, SAVED_VALUE_BYTES_MAX)).transpose()?;
         let response = session.client.send(SendRequest { work_id, topic, value, key }).await?;
         let status = if response.value.duplicate { "duplicate" } else { "sent" };
-        let table = Table::of_pairs([
+        let table = Table::from_pairs([
             ("work_id", response.value.work_id.into()),
             ("status", status.into()),
         ]);

@@ -43,7 +43,7 @@ impl WakeArgs {
         let response = session.client.wake(&WakeRequest { work_id, name }).await?;
 
         let status = if response.value.duplicate { "duplicate" } else { "woken" };
-        let table = Table::of_pairs([
+        let table = Table::from_pairs([
             ("work_id", response.value.work_id.into()),
             ("status", status.into()),
         ]);
@@ -56,7 +56,8 @@ async fn current_sleep(session: &Session, work_id: &JobId) -> Result<StepName, F
     let saved = session.client.get(work_id, Duration::ZERO).await?.value.saved;
     let sleep = saved.and_then(|saved| {
         // A job that keeps its worker while it sleeps isn't suspended at any wait.
-        let is_current = |name: &StepName| saved.waiting_for.as_ref().is_none_or(|it| it == name);
+        let is_current =
+            |name: &StepName| saved.waiting_for.as_ref().is_none_or(|step_name| step_name == name);
         let mut sleeps = saved.waits.iter().filter(|wait| wait.sleep && is_current(&wait.name));
         sleeps.rfind(|wait| wait.status == WaitStatus::Waiting).map(|wait| wait.name.clone())
     });

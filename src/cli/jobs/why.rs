@@ -49,6 +49,6 @@ fn report(response: &Answer<WhyResponse>) -> CommandOutput {
         json: response.body.clone(),
         items: None,
         plain: why.reasons.iter().map(line).collect(),
-        table: Table::of_pairs(pairs),
+        table: Table::from_pairs(pairs),
     }
 }

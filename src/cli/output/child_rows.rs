@@ -6,7 +6,7 @@ use wire::{ChildCounts, ChildRow, ChildState, ChildrenResponse};
 
 use super::{
     pages::items_of,
-    report::{Cell, CommandOutput, Table, gist},
+    report::{Cell, CommandOutput, Table, main_line},
 };
 
 /// Reports a page of rows.
@@ -17,7 +17,7 @@ pub(crate) fn report(response: &Answer<ChildrenResponse>) -> CommandOutput {
         let outcome = match row.state {
             _ if row.omitted => "(omitted)".to_owned(),
             ChildState::Completed => row.result.get().to_owned(),
-            _ => row.error.as_deref().map(gist).unwrap_or_default(),
+            _ => row.error.as_deref().map(main_line).unwrap_or_default(),
         };
         let state = row.state.end().map_or_else(|| row.state.as_str().into(), Cell::state);
         [row.index.into(), id_of(row).into(), state, Cell::filling(outcome)]
@@ -52,7 +52,7 @@ pub(crate) fn count_in(counts: &ChildCounts, state: ChildState) -> u32 {
 }
 
 /// `100 children: 7 unfinished, 90 completed, 3 failed`.
-pub(crate) fn in_a_line(counts: &ChildCounts) -> String {
+pub(crate) fn summary_line(counts: &ChildCounts) -> String {
     let parts = ChildState::ALL.map(|state| (count_in(counts, state), state.as_str()));
     let parts = parts.into_iter().chain([(counts.total - counts.added, "not added yet")]);
     let parts: Vec<String> = parts

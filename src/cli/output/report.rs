@@ -13,7 +13,7 @@ use state::JobState;
 use crate::{
     cli::base::{Exit, Failure},
     config::Format,
-    worker::as_shown,
+    worker::strip_control_characters,
 };
 
 /// The spaces around a cell.
@@ -69,19 +69,19 @@ enum Tone {
 
 impl<T: ToString> From<T> for Cell {
     fn from(text: T) -> Self {
-        Self::of(text.to_string(), Tone::None)
+        Self::new(text.to_string(), Tone::None)
     }
 }
 
 impl Cell {
-    fn of(text: String, tone: Tone) -> Self {
+    fn new(text: String, tone: Tone) -> Self {
         let text = if is_readable(&text) { text } else { readable(&text) };
         Self { text, tone, is_filling: false }
     }
 
     /// Creates the last cell of a line, which fills the rest of the terminal's width.
     pub(crate) fn filling(text: String) -> Self {
-        Self { is_filling: true, ..Self::of(text, Tone::None) }
+        Self { is_filling: true, ..Self::new(text, Tone::None) }
     }
 
     /// Creates a cell with a job's state in its color.
@@ -92,22 +92,22 @@ impl Cell {
             JobState::Claimed | JobState::Running => Tone::Busy,
             JobState::Scheduled | JobState::Blocked | JobState::Pending => Tone::None,
         };
-        Self::of(state_name(state), tone)
+        Self::new(state_name(state), tone)
     }
 
     /// Creates a cell for a good state.
     pub(crate) fn good(text: String) -> Self {
-        Self::of(text, Tone::Good)
+        Self::new(text, Tone::Good)
     }
 
     /// Creates a cell for a bad state.
     pub(crate) fn bad(text: String) -> Self {
-        Self::of(text, Tone::Bad)
+        Self::new(text, Tone::Bad)
     }
 
     /// Creates a cell for a temporary state.
     pub(crate) fn busy(text: String) -> Self {
-        Self::of(text, Tone::Busy)
+        Self::new(text, Tone::Busy)
     }
 
     fn styled(&self, is_colored: bool) -> TableCell {
@@ -138,7 +138,7 @@ pub(crate) fn serde_name(value: &impl serde::Serialize) -> String {
 
 impl Table {
     /// Creates a table without a header: names on the left, values on the right.
-    pub(crate) fn of_pairs(pairs: impl IntoIterator<Item = (&'static str, Cell)>) -> Self {
+    pub(crate) fn from_pairs(pairs: impl IntoIterator<Item = (&'static str, Cell)>) -> Self {
         let rows = pairs.into_iter().map(|(name, value)| vec![name.into(), value]).collect();
         Self { header: vec![], rows }
     }
@@ -193,7 +193,7 @@ impl Table {
         }
         let styled = |cell: &Cell| cell.styled(style.is_colored);
         if !self.header.is_empty() {
-            let name = |name: &&'static str| Cell::of((*name).into(), Tone::Title);
+            let name = |name: &&'static str| Cell::new((*name).into(), Tone::Title);
             table.set_header(self.header.iter().map(|title| styled(&name(title))));
         }
         let fill_width =
@@ -325,7 +325,7 @@ pub(crate) fn readable(text: &str) -> String {
     if is_readable(text) {
         return text.to_owned();
     }
-    let text = as_shown(text);
+    let text = strip_control_characters(text);
     let sign = |sign: char| if is_plain(sign) { sign } else { char::REPLACEMENT_CHARACTER };
     text.chars().map(sign).collect()
 }
@@ -340,7 +340,7 @@ fn is_plain(sign: char) -> bool {
 
 /// Returns the line of an error that says what happened: usually the first. Stored jobs can have errors that old releases wrote.
 /// Those begin with the command's status, or with Python's traceback, whose last line counts.
-pub(crate) fn gist(error: &str) -> String {
+pub(crate) fn main_line(error: &str) -> String {
     let of_command = error.strip_prefix("the command ended with exit status: ");
     let error = of_command.and_then(|rest| Some(rest.split_once(": ")?.1)).unwrap_or(error).trim();
     let is_trace = error.starts_with("Traceback (most recent call last)");
@@ -431,7 +431,7 @@ mod tests {
     fn what_a_terminal_would_obey_is_text() {
         assert_eq!(readable("\x1b[31mno\x1b[0m disk\r\nhere"), "no disk\nhere");
         assert_eq!(readable("a\x07b\u{9b}31m"), "ab\u{fffd}31m");
-        let table = Table::of_pairs([("error", "\x1b]0;title\x07\x1b[2J".into())]);
+        let table = Table::from_pairs([("error", "\x1b]0;title\x07\x1b[2J".into())]);
         assert!(!table.render(style(Format::Table)).contains('\x1b'));
         let plain = vec!["\x1b[31mno\tdisk".into(), "\x1b[Ahere".into()];
         let report = CommandOutput { plain, ..CommandOutput::default() };
@@ -441,11 +441,11 @@ mod tests {
     #[test]
     fn the_gist_of_an_error_is_where_it_says_what_happened() {
         let trace = "the command ended with exit status: 1: Traceback (most recent call last):\n  File \"a.py\", line 1\nValueError: no disk\n";
-        assert_eq!(gist(trace), "ValueError: no disk");
-        assert_eq!(gist("no disk\nat line 3\n"), "no disk");
-        assert_eq!(gist("the command ended with exit status: 75: no disk"), "no disk");
+        assert_eq!(main_line(trace), "ValueError: no disk");
+        assert_eq!(main_line("no disk\nat line 3\n"), "no disk");
+        assert_eq!(main_line("the command ended with exit status: 75: no disk"), "no disk");
         let bare = "the command ended with exit status: 75";
-        assert_eq!(gist(bare), bare);
+        assert_eq!(main_line(bare), bare);
     }
 
     #[test]

@@ -62,7 +62,7 @@ impl Screen {
             // The terminal rewrapped its lines, so their positions are unknown.
             _ if size != self.size => format!("\x1b[2J\x1b[H{}", self.title),
             "" => String::new(),
-            shown => format!("\x1b[{}F", lines(shown)),
+            displayed => format!("\x1b[{}F", lines(displayed)),
         };
         let new = picture.lines().take(lines(picture)).map(|line| format!("{line}\x1b[K\n"));
         // Long lines are cut, not wrapped.
@@ -109,7 +109,7 @@ impl Colorizer {
 }
 
 /// Whether this process may read the terminal at stdin: a process started with `&` may not.
-pub(crate) fn is_ours() -> bool {
+pub(crate) fn is_in_foreground() -> bool {
     tcgetpgrp(io::stdin()).is_ok_and(|group| group == getpgrp())
 }
 

@@ -24,6 +24,6 @@ pub(crate) fn report(response: &Answer<SettleResponse>) -> CommandOutput {
         json: response.body.clone(),
         items: None,
         plain: vec![done],
-        table: Table::of_pairs(pairs),
+        table: Table::from_pairs(pairs),
     }
 }

@@ -62,19 +62,20 @@ fn limit(text: &str) -> Result<Patch<u64>, String> {
 
 fn report(response: &Answer<DeadLettersResponse>) -> CommandOutput {
     let DeadLettersResponse { max_jobs, max_bytes, jobs, bytes, dropped, .. } = response.value;
-    let shown = |limit: Option<u64>| limit.map_or_else(|| "none".to_owned(), |it| it.to_string());
+    let display =
+        |limit: Option<u64>| limit.map_or_else(|| "none".to_owned(), |limit| limit.to_string());
     let pairs = [
         ("jobs", jobs.to_string()),
-        ("max_jobs", shown(max_jobs)),
+        ("max_jobs", display(max_jobs)),
         ("bytes", bytes.to_string()),
-        ("max_bytes", shown(max_bytes)),
+        ("max_bytes", display(max_bytes)),
         ("dropped", dropped.to_string()),
     ];
     CommandOutput {
         json: response.body.clone(),
         items: None,
         plain: pairs.iter().map(|(name, value)| format!("{name} {value}")).collect(),
-        table: Table::of_pairs(pairs.map(|(name, value)| {
+        table: Table::from_pairs(pairs.map(|(name, value)| {
             (if name == "jobs" { "jobs older than 1h" } else { name }, value.into())
         })),
     }

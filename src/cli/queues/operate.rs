@@ -107,7 +107,7 @@ fn dry(response: &Answer<QueueResponse>) -> CommandOutput {
         json: would.to_string().into(),
         items: None,
         plain: vec![queue.jobs.to_string()],
-        table: Table::of_pairs([
+        table: Table::from_pairs([
             ("queue", (&queue.queue).into()),
             ("would cancel", queue.jobs.into()),
             ("of these running", queue.leased.into()),
@@ -153,7 +153,7 @@ fn report(response: &Answer<QueueOperated>) -> CommandOutput {
         json: response.body.clone(),
         items: None,
         plain: vec![count.map_or(done, |count| count.to_string())],
-        table: Table::of_pairs(pairs),
+        table: Table::from_pairs(pairs),
     }
 }
 

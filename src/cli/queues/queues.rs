@@ -38,7 +38,7 @@ impl QueuesArgs {
         match self.queue {
             Some(queue) => {
                 let response = session.client.queue(&queue).await?;
-                session.end(&whole(&response), Exit::OK)
+                session.end(&full_output(&response), Exit::OK)
             }
             None => list(session).await,
         }
@@ -124,7 +124,7 @@ fn pause(queue: &Queue) -> Option<String> {
     Some(format!("paused for {}", for_people(left_ms)))
 }
 
-fn whole(response: &Answer<QueueResponse>) -> CommandOutput {
+fn full_output(response: &Answer<QueueResponse>) -> CommandOutput {
     let pairs = pairs(&response.value.queue);
     CommandOutput {
         json: response.body.clone(),
@@ -175,7 +175,7 @@ pub(super) fn pairs(queue: &Queue) -> Vec<(String, String)> {
         pairs.extend(value.map(|value| (name.to_owned(), value.to_string())));
     }
     pairs.extend(
-        queue.dead_letters_to.iter().map(|it| ("dead_letters_to".to_owned(), it.to_string())),
+        queue.dead_letters_to.iter().map(|queue| ("dead_letters_to".to_owned(), queue.to_string())),
     );
     let by_status = queue.by_status.iter();
     pairs.extend(by_status.map(|(state, count)| (state_name(*state), count.to_string())));
@@ -205,7 +205,7 @@ mod tests {
     fn one_queue_is_shown_whole() {
         let body = format!("{QUEUE},\"rev\":7}}");
         let response = Answer { value: serde_json::from_str(&body).unwrap(), body: body.into() };
-        let plain = whole(&response).plain.join("\n");
+        let plain = full_output(&response).plain.join("\n");
         for claim in ["max_jobs 100\n", "max_bytes none\n", "default_lease_ms 60000\n", "failed 4"]
         {
             assert!(plain.contains(claim), "{claim} in {plain}");

@@ -67,7 +67,7 @@ fn report(response: &Answer<RetentionResponse>) -> CommandOutput {
         json: response.body.clone(),
         items: None,
         plain: pairs.iter().map(|(name, value)| format!("{name} {value}")).collect(),
-        table: Table::of_pairs(pairs.map(|(name, value)| match name.strip_suffix("_ms") {
+        table: Table::from_pairs(pairs.map(|(name, value)| match name.strip_suffix("_ms") {
             Some(name) => (name, as_typed(value).into()),
             None => (name, value.into()),
         })),

@@ -161,7 +161,7 @@ fn setting<T>(
 }
 
 fn count(text: &str) -> Result<ClearableValue<u64>, String> {
-    setting(text, |text| within(text, 1..=COUNT_MAX))
+    setting(text, |text| number_in_range(text, 1..=COUNT_MAX))
 }
 
 fn rate(text: &str) -> Result<ClearableValue<Rate>, String> {
@@ -172,7 +172,7 @@ fn rate(text: &str) -> Result<ClearableValue<Rate>, String> {
             return Err("must be a whole number; name a longer period instead, such as `30/1m` for 0.5 per second".to_owned());
         }
 
-        let starts = within(starts, 1..=RATE_MAX)?;
+        let starts = number_in_range(starts, 1..=RATE_MAX)?;
         Ok(Rate { starts, period_ms: period.map(period_ms).transpose()? })
     })
 }
@@ -189,7 +189,7 @@ fn period_ms(text: &str) -> Result<u64, String> {
 }
 
 fn attempts(text: &str) -> Result<ClearableValue<u32>, String> {
-    setting(text, |text| within(text, 1..=MAX_ATTEMPTS_MAX))
+    setting(text, |text| number_in_range(text, 1..=MAX_ATTEMPTS_MAX))
 }
 
 fn age(text: &str) -> Result<ClearableValue<u64>, String> {
@@ -206,7 +206,7 @@ fn lease(text: &str) -> Result<ClearableValue<u64>, String> {
     setting(text, |text| config::duration(text).map(input::milliseconds))
 }
 
-fn within<T>(text: &str, range: RangeInclusive<T>) -> Result<T, String>
+fn number_in_range<T>(text: &str, range: RangeInclusive<T>) -> Result<T, String>
 where
     T: FromStr + PartialOrd + Display,
 {

@@ -60,21 +60,21 @@ impl SharesArgs {
 
 fn report(response: &Answer<SharesResponse>) -> CommandOutput {
     let shares = &response.value.shares;
-    let row = |it: &LimitedShare| {
+    let row = |limited_share: &LimitedShare| {
         let reasons = [
-            it.paused_for_ms.map(|ms| format!("paused for {}", for_people(ms))),
-            it.rate_resets_in_ms.map(|ms| format!("at its rate for {}", for_people(ms))),
-            it.max_leased.map(|limit| format!("at its concurrency of {limit}")),
+            limited_share.paused_for_ms.map(|ms| format!("paused for {}", for_people(ms))),
+            limited_share.rate_resets_in_ms.map(|ms| format!("at its rate for {}", for_people(ms))),
+            limited_share.max_leased.map(|limit| format!("at its concurrency of {limit}")),
         ];
         [
-            shortened(it.share.as_str(), NAME_MAX).into(),
+            shortened(limited_share.share.as_str(), NAME_MAX).into(),
             reasons.into_iter().flatten().collect::<Vec<_>>().join(", ").into(),
         ]
     };
     CommandOutput {
         json: response.body.clone(),
         items: Some(items_of(&response.body, "shares")),
-        plain: shares.iter().map(|it| it.share.to_string()).collect(),
+        plain: shares.iter().map(|limited_share| limited_share.share.to_string()).collect(),
         table: Table::list(["SHARE", "STATE"], shares.iter().map(row)),
     }
 }

@@ -27,7 +27,7 @@ pub(super) struct CertificateWatcher {
 impl CertificateWatcher {
     /// Makes `tls` serve the configured certificate, if there is one.
     pub(super) fn serve(config: &Config, tls: Option<&Tls>) -> Result<Option<Self>, Failure> {
-        let Some((files, tls)) = CertificatePaths::of(config).zip(tls.cloned()) else {
+        let Some((files, tls)) = CertificatePaths::from_config(config).zip(tls.cloned()) else {
             return Ok(None);
         };
         let mut files = Self { files, tls, served: None };
@@ -65,7 +65,7 @@ impl CertificateWatcher {
 
 /// Checks the configured certificate, if there is one, as a server with `tls` does at its start.
 pub(super) fn check(config: &Config, tls: Option<&Tls>) -> Result<(), Failure> {
-    let Some((files, tls)) = CertificatePaths::of(config).zip(tls) else { return Ok(()) };
+    let Some((files, tls)) = CertificatePaths::from_config(config).zip(tls) else { return Ok(()) };
     files.parse(&files.read()?, tls).map(drop)
 }
 
@@ -79,7 +79,7 @@ struct CertificatePaths {
 type CertificateAndKeyBytes = (Vec<u8>, Vec<u8>);
 
 impl CertificatePaths {
-    fn of(config: &Config) -> Option<Self> {
+    fn from_config(config: &Config) -> Option<Self> {
         let (certificate, key) = config.tls_cert_file.clone().zip(config.tls_key_file.clone())?;
         Some(Self { certificate, key })
     }

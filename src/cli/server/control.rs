@@ -128,7 +128,7 @@ impl ServerControl {
         let certificates = credentials::certificates(&self.node_id, &config, &keys)?;
         // A `gossip_key_file` is only checked against the new keys.
         let gossip_keys =
-            KeySource::of(&config, keys)?.filter(|_| config.gossip_key_file.is_none());
+            KeySource::new(&config, keys)?.filter(|_| config.gossip_key_file.is_none());
         if let Some(served) = self.served.get() {
             served.reload(None, gossip_keys, certificates);
         }
@@ -136,8 +136,8 @@ impl ServerControl {
     }
 
     /// Reports why the next start would fail, or that it wouldn't.
-    pub(super) fn set_problem(&self, trouble: Option<Problem>) {
-        *self.trouble.lock().expect("nothing panics while the problem is locked") = trouble;
+    pub(super) fn set_problem(&self, problem: Option<Problem>) {
+        *self.trouble.lock().expect("nothing panics while the problem is locked") = problem;
     }
 
     /// Waits until an operator stops the process.
@@ -174,9 +174,9 @@ impl ProcessControl for ServerControl {
         self.stop.notify_one();
     }
 
-    fn troubles(&self) -> Vec<Problem> {
-        let trouble = self.trouble.lock().expect("nothing panics while the problem is locked");
-        trouble.iter().cloned().collect()
+    fn problems(&self) -> Vec<Problem> {
+        let problem = self.trouble.lock().expect("nothing panics while the problem is locked");
+        problem.iter().cloned().collect()
     }
 
     fn settings(&self) -> Vec<Setting> {
@@ -212,7 +212,7 @@ impl ProcessControl for ServerControl {
         let certificates =
             credentials::certificates(&self.node_id, &next, &keys).map_err(invalid)?;
         certificate::check(&next, certificates.as_ref().map(|(_, tls)| tls)).map_err(invalid)?;
-        let gossip_keys = KeySource::of(&next, keys).map_err(invalid)?;
+        let gossip_keys = KeySource::new(&next, keys).map_err(invalid)?;
         let mut settings = self.lock();
         let mut changed = next.derived.explained.clone();
         changed.retain(|now| {

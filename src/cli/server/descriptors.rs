@@ -26,7 +26,7 @@ pub(crate) fn raise_limit() {
 /// Returns how many connections may be open at once: `asked`, or fewer if the limit of open files is low.
 pub(super) fn connections_max(asked: u64) -> u64 {
     let limit = getrlimit(Resource::Nofile).current;
-    let allowed = within(asked, limit);
+    let allowed = clamp_to_limit(asked, limit);
     if allowed < asked {
         tracing::warn!(
             allowed,
@@ -47,11 +47,12 @@ pub(super) fn files_max(connections: u64) -> u64 {
         .map_or(u64::MAX, |left| left - BESIDE_FILES.min(left / 2))
 }
 
-fn within(asked: u64, limit: Option<u64>) -> u64 {
+fn clamp_to_limit(requested: u64, limit: Option<u64>) -> u64 {
     // Connections get at least half of a very low limit.
     let for_connections = |limit: u64| limit.saturating_sub(RESERVE).max(limit / 2);
-    limit
-        .map_or(asked, |limit| asked.min(for_connections(limit).saturating_sub(ABOVE_LIMIT).max(1)))
+    limit.map_or(requested, |limit| {
+        requested.min(for_connections(limit).saturating_sub(ABOVE_LIMIT).max(1))
+    })
 }
 
 #[cfg(test)]
@@ -60,12 +61,12 @@ mod tests {
 
     #[test]
     fn connections_leave_descriptors_for_files() {
-        assert_eq!(within(8192, None), 8192);
-        assert_eq!(within(8192, Some(1 << 20)), 8192);
-        assert_eq!(within(8192, Some(1024)), 768 - 17);
-        assert_eq!(within(8192, Some(256)), 128 - 17);
-        assert_eq!(within(8192, Some(32)), 1);
-        assert_eq!(within(10, Some(1024)), 10);
+        assert_eq!(clamp_to_limit(8192, None), 8192);
+        assert_eq!(clamp_to_limit(8192, Some(1 << 20)), 8192);
+        assert_eq!(clamp_to_limit(8192, Some(1024)), 768 - 17);
+        assert_eq!(clamp_to_limit(8192, Some(256)), 128 - 17);
+        assert_eq!(clamp_to_limit(8192, Some(32)), 1);
+        assert_eq!(clamp_to_limit(10, Some(1024)), 10);
     }
 
     #[test]

@@ -34,7 +34,7 @@ pub(super) enum KeySource {
 
 impl KeySource {
     /// Reads the configured source. Returns `None` if gossip is off or unencrypted.
-    pub(super) fn of(config: &Config, keys: Vec<ClusterKey>) -> Result<Option<Self>, Failure> {
+    pub(super) fn new(config: &Config, keys: Vec<ClusterKey>) -> Result<Option<Self>, Failure> {
         match &config.gossip_key_file {
             _ if !config.gossip => Ok(None),
             Some(file) => Self::in_file(file, &keys).map(Some),

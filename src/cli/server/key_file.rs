@@ -21,14 +21,14 @@ pub(super) async fn follow(control: Arc<ServerControl>) {
     let mut watcher = KeyFileWatcher { control, previous: None, handled: None };
     while watcher.control.tls().is_some() {
         sleep(READ_EVERY).await;
-        let Ok(looked) = spawn_blocking(move || watcher.look()).await else { return };
+        let Ok(looked) = spawn_blocking(move || watcher.reread()).await else { return };
         watcher = looked;
     }
 }
 
 /// Says why a server must not switch by itself from the keys with the pins `loaded` to `keys`; `None` if it may. A server dials with
 /// its first key. The others took the same steps, so they have its loaded keys, and may still dial with its first.
-pub(super) fn objection(loaded: &[String], keys: &[ClusterKey]) -> Option<&'static str> {
+pub(super) fn switch_obstacle(loaded: &[String], keys: &[ClusterKey]) -> Option<&'static str> {
     let is_loaded = |key: &ClusterKey| loaded.iter().any(|pin| pin == key.pin());
     let is_in_file = |pin: &String| keys.iter().any(|key| pin == key.pin());
     if !keys.iter().any(is_loaded) {
@@ -59,7 +59,7 @@ struct KeyFileWatcher {
 }
 
 impl KeyFileWatcher {
-    fn look(mut self) -> Self {
+    fn reread(mut self) -> Self {
         // A pipe can be read only once.
         let file = self.control.cluster_key_file().filter(|file| !is_stream(file));
         let content = file.and_then(|file| fs::read(file).ok());
@@ -84,7 +84,7 @@ impl KeyFileWatcher {
         };
         let keys: Vec<ClusterKey> = keyring.keys().iter().map(ClusterKey::derive).collect();
         let is_loaded = keys.iter().map(ClusterKey::pin).eq(loaded.iter().map(String::as_str));
-        if !is_loaded && objection(loaded, &keys).is_none() {
+        if !is_loaded && switch_obstacle(loaded, &keys).is_none() {
             self.control.use_cluster_keys(keys)?;
             tracing::info!(keys = keyring.keys().len(), "loaded the changed cluster key file");
         }
@@ -103,7 +103,7 @@ mod tests {
         };
         let may_load = |from: &[u8], to: &[u8]| {
             let loaded: Vec<String> = keys(from).iter().map(|key| key.pin().to_owned()).collect();
-            objection(&loaded, &keys(to)).is_none()
+            switch_obstacle(&loaded, &keys(to)).is_none()
         };
         assert!(may_load(&[1], &[1, 2]) && may_load(&[1, 2], &[2, 1]) && may_load(&[2, 1], &[2]));
         assert!(may_load(&[1, 2], &[1]), "a rotation can be abandoned");

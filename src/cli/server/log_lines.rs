@@ -210,8 +210,8 @@ mod tests {
     type Answers = mpsc::Sender<io::Result<usize>>;
 
     fn scripted() -> (LogWriter, Answers, Arc<Mutex<Vec<u8>>>) {
-        let ((response, answers), taken) = (mpsc::channel(), Arc::default());
-        let to = ScriptedWriter { answers, taken: Arc::clone(&taken) };
+        let ((response, responses), taken) = (mpsc::channel(), Arc::default());
+        let to = ScriptedWriter { answers: responses, taken: Arc::clone(&taken) };
         (LogWriter::start(to, false), response, taken)
     }
 

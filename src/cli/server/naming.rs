@@ -5,7 +5,7 @@ use std::{fs, io, path::Path};
 use quorate::node::OpenError;
 use raft::{Disk, owner::label_of};
 
-use super::running::of_open_error;
+use super::running::open_failure;
 use crate::{
     cli::base::Failure,
     config::{DataDirSearch, ProcessEnvironment, RawConfig},
@@ -23,9 +23,9 @@ pub(crate) fn named(
     disk: &dyn Disk,
 ) -> Result<RawConfig, Failure> {
     let label = |path: &Path| {
-        label_of(disk, path).map_err(|error| of_open_error(&OpenError::Raft(error), path))
+        label_of(disk, path).map_err(|error| open_failure(&OpenError::Raft(error), path))
     };
-    match DataDirSearch::of(raw, environment) {
+    match DataDirSearch::new(raw, environment) {
         None => Ok(raw.clone()),
         Some(DataDirSearch::Directory(path)) => Ok(match label(&path)? {
             Some(name) => raw.named_by(&path, name),

@@ -49,11 +49,11 @@ impl NextStartCheck {
             self = looked;
             if self.error != before {
                 let (me, now) = (&self.config.node_id, WallMs(handle.wall_ms()));
-                let trouble = self.error.as_ref().map(|(code, error)| trouble(me, *code, error));
-                if let Some(trouble) = &trouble {
-                    tracing::warn!("{}", trouble.text);
+                let problem = self.error.as_ref().map(|(code, error)| problem(me, *code, error));
+                if let Some(other) = &problem {
+                    tracing::warn!("{}", other.text);
                 }
-                self.control.set_problem(trouble.map(|trouble| trouble.dated(Some(now), None)));
+                self.control.set_problem(problem.map(|problem| problem.dated(Some(now), None)));
             }
         }
     }
@@ -68,7 +68,8 @@ impl NextStartCheck {
                 (self.checked, self.error) = (None, None);
             }
             Ok(next) => {
-                let contents = files(&next).map(|file| fs::read(file).map_err(|it| it.kind()));
+                let contents =
+                    files(&next).map(|file| fs::read(file).map_err(|error| error.kind()));
                 let snapshot = (next.derived.explained.clone(), contents.collect());
                 let reading = Some((snapshot, is_closed, self.control.tls().map(Tls::pins)));
                 if self.checked != reading {
@@ -86,7 +87,7 @@ impl NextStartCheck {
         match (&next.cluster_key_file, self.control.tls()) {
             (None, _) if is_closed => return Err(of_settings(credentials::lacks_key(next))),
             (Some(file), Some(tls)) => {
-                if let Some(reason) = key_file::objection(&tls.pins(), &keys) {
+                if let Some(reason) = key_file::switch_obstacle(&tls.pins(), &keys) {
                     return Err(of_settings(unusable("cluster_key_file", file, reason)));
                 }
             }
@@ -94,7 +95,7 @@ impl NextStartCheck {
         }
         let certificates =
             credentials::certificates(&next.node_id, next, &keys).map_err(of_settings)?;
-        KeySource::of(next, keys).and_then(|_| credentials::access(next)).map_err(of_settings)?;
+        KeySource::new(next, keys).and_then(|_| credentials::access(next)).map_err(of_settings)?;
         certificate::check(next, certificates.as_ref().map(|(_, tls)| tls))
             .map_err(|error| (ProblemCode::CertificateUnusable, error))
     }
@@ -109,13 +110,13 @@ fn files(config: &Config) -> impl Iterator<Item = &PathBuf> {
         .flatten()
 }
 
-fn trouble(me: &str, code: ProblemCode, error: &Failure) -> Problem {
+fn problem(me: &str, code: ProblemCode, error: &Failure) -> Problem {
     let error = error.message().lines().collect::<Vec<_>>().join("; ");
     let text =
         format!("{me} works with what it read earlier, but its next start would fail: {error}.");
-    let mend = format!(
+    let remedy = format!(
         "Correct that on {me} before you restart it. The server notices it within seconds."
     );
     let headline = format!("The next start of {me} would fail");
-    Problem::new(code, Severity::Warning, me, &headline, text, mend)
+    Problem::new(code, Severity::Warning, me, &headline, text, remedy)
 }

@@ -29,7 +29,7 @@ pub struct SystemInterfaces {
 
 impl SystemInterfaces {
     /// Returns those of this machine.
-    pub fn of_machine() -> Self {
+    pub fn system() -> Self {
         Self {
             disk: Arc::new(raft::disk::OsDisk),
             clock: Arc::new(MachineClock::start()),

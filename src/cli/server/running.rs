@@ -72,7 +72,7 @@ impl Server {
         let keys = cluster_keys(config)?;
         let (peer_configs, tls) = certificates(&config.node_id, config, &keys)?.unzip();
         let certificate_files = CertificateWatcher::serve(config, tls.as_ref())?;
-        let key_source = KeySource::of(config, keys)?;
+        let key_source = KeySource::new(config, keys)?;
         let (gossip, access) = (gossip(config, key_source.as_ref()), access(config)?);
         let http_port = reserve("listen", config.listen)?;
         drop(reserve("peer_listen", config.peer_listen)?);
@@ -100,7 +100,7 @@ impl Server {
         // The future of opening is large, so it is boxed instead of being part of every caller's future.
         let opening = Node::open(options, environment, RaftRuntimeChoice::Own);
         let opened = Box::pin(opening).await;
-        let handle = opened.map_err(|error| of_start_error(&error, config))?;
+        let handle = opened.map_err(|error| start_failure(&error, config))?;
         if !has_cluster_key && stays_closed(&handle).await {
             handle.stop().await;
             return Err(lacks_key(config));
@@ -311,7 +311,7 @@ fn environment(
 
 /// Returns the environment of the node's replica.
 pub(crate) fn raft_environment(disk: Arc<dyn raft::Disk>) -> raft::Environment {
-    raft::Environment { disk, ..node::Environment::of_machine().raft }
+    raft::Environment { disk, ..node::Environment::system().raft }
 }
 
 fn node_options(
@@ -441,7 +441,7 @@ fn http_options(
 }
 
 /// Returns exit code 2 if other options would help, and 1 if the disk or its content is the cause.
-pub(crate) fn of_open_error(error: &OpenError, data_dir: &Path) -> Failure {
+pub(crate) fn open_failure(error: &OpenError, data_dir: &Path) -> Failure {
     let (exit, code) = match error {
         OpenError::Raft(error) => match error {
             raft::OpenError::WrongDirectory { .. } => (Exit::USAGE, "wrong_directory"),
@@ -473,10 +473,10 @@ pub(crate) fn of_open_error(error: &OpenError, data_dir: &Path) -> Failure {
     failure.map_message(|reason| format!("{reason}: {advice}"))
 }
 
-/// Like [`of_open_error`], with the way out for a server whose data is damaged.
-fn of_start_error(error: &OpenError, config: &Config) -> Failure {
+/// Like [`open_failure`], with the way out for a server whose data is damaged.
+fn start_failure(error: &OpenError, config: &Config) -> Failure {
     use raft::OpenError::{Corrupt, DataLost};
-    let failure = of_open_error(error, &config.data_dir);
+    let failure = open_failure(error, &config.data_dir);
     let OpenError::Raft(Corrupt { .. } | DataLost { .. }) = error else { return failure };
     let replace = RemedyCommand::on("replace-voter", &config.node_id)
         .option("--peer-addr", &config.peer_advertise);
@@ -555,7 +555,7 @@ mod tests {
             let raw =
                 RawConfig::layered(Audience::Server, &flags, ConfigFile::default(), &environment);
             let config = Config::resolve(&raw, &environment).unwrap();
-            gossip(&config, KeySource::of(&config, vec![key()]).unwrap().as_ref()).unwrap().keyring
+            gossip(&config, KeySource::new(&config, vec![key()]).unwrap().as_ref()).unwrap().keyring
         };
         assert_eq!(keyring("127.0.0.1:9000"), None);
         let derived = Keyring::new(vec![key().gossip_key(0)]);
@@ -612,12 +612,8 @@ mod tests {
             (io(io::ErrorKind::StorageFull), Exit::FAILED),
             (raft::OpenError::Corrupt { file: dir, offset: 1, reason }, Exit::FAILED),
         ] {
-            let shown = error.to_string();
-            assert_eq!(
-                of_open_error(&OpenError::Raft(error), Path::new("d")).exit,
-                exit,
-                "{shown}"
-            );
+            let text = error.to_string();
+            assert_eq!(open_failure(&OpenError::Raft(error), Path::new("d")).exit, exit, "{text}");
         }
     }
 
@@ -667,7 +663,7 @@ mod tests {
         let config = Config::resolve(&raw, &environment).unwrap();
         let disk = raft::disk::HangingDisk::default();
         let platform =
-            SystemInterfaces { disk: Arc::new(disk.clone()), ..SystemInterfaces::of_machine() };
+            SystemInterfaces { disk: Arc::new(disk.clone()), ..SystemInterfaces::system() };
         let server = Box::pin(Server::start(&config, None, platform)).await.unwrap();
 
         // Even a rejected command is written to the log.

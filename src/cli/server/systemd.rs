@@ -20,7 +20,7 @@ pub(crate) struct Systemd {
 }
 
 impl Systemd {
-    pub(crate) fn of(environment: &ProcessEnvironment) -> Self {
+    pub(crate) fn from_environment(environment: &ProcessEnvironment) -> Self {
         Self { socket: environment.variable("NOTIFY_SOCKET").map(str::to_owned) }
     }
 

@@ -55,7 +55,9 @@ impl EventPrinter {
     /// A function that queues a client's warnings. It doesn't keep the thread from ending.
     pub(super) fn warner(&self) -> impl Fn(&str) + Send + Sync + use<> {
         let queued = self.queued.downgrade();
-        move |warning| drop(queued.upgrade().map(|it| it.try_send(format!("warning: {warning}\n"))))
+        move |warning| {
+            drop(queued.upgrade().map(|upgrade| upgrade.try_send(format!("warning: {warning}\n"))))
+        }
     }
 
     /// Queues a message, unless too many are waiting.

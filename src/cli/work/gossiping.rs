@@ -220,8 +220,8 @@ async fn begin(
     let mut attempts = 1;
     loop {
         let options = member(name, &peers, &settings)?;
-        let environment = MemberEnvironment::of_machine();
-        match Gossip::of_worker(options, session.clone(), labels.clone(), environment).await {
+        let environment = MemberEnvironment::system();
+        match Gossip::for_worker(options, session.clone(), labels.clone(), environment).await {
             Ok(gossip) => return Ok(gossip),
             // Another process took the port first; the next free port is a different one.
             Err(OpenError::Gossip(membership::OpenError::Bind { .. }))
@@ -240,7 +240,7 @@ async fn keys_of_servers(client: &Client) -> Option<Keyring> {
     loop {
         match client.gossip_keys().await {
             Ok(response) => return Keyring::parse(&response.value.keys.join("\n")).ok(),
-            Err(error) if error.may_be_answered_yet() => sleep(PAUSE).await,
+            Err(error) if error.may_still_get_response() => sleep(PAUSE).await,
             Err(_) => return None,
         }
     }
@@ -386,7 +386,7 @@ mod tests {
             keyring: None,
         };
         let members = peers(&MEMBERS.replace("ADDRESS", "127.0.0.1:8771"));
-        for (named, told) in [
+        for (named, reported) in [
             (None, "127.0.0.1:21234"),
             (Some("h1"), "h1:21234"),
             (Some("h1:7"), "h1:7"),
@@ -395,7 +395,7 @@ mod tests {
             (Some("[2001:db8::1]:7"), "[2001:db8::1]:7"),
         ] {
             let member = member("w2", &members, &settings(named)).unwrap();
-            assert_eq!((member.listen.port(), member.advertise.as_str()), (21_234, told));
+            assert_eq!((member.listen.port(), member.advertise.as_str()), (21_234, reported));
         }
     }
 }

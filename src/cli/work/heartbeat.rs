@@ -41,13 +41,13 @@ impl HeartbeatArgs {
         let job = self.holding.job()?;
         let read = |given: String| input::json("--progress", &given, RESULT_BYTES_MAX);
         let progress = self.progress.map(read).transpose()?;
-        let beat = HeartbeatItem {
+        let item = HeartbeatItem {
             work_id: job.work_id,
             token: job.token,
             lease_ms: self.lease.map(input::milliseconds),
             progress: progress.map(|json| settle::secrets(session).masked_json(&json)),
         };
-        let beats = HeartbeatRequest { node_id: None, items: vec![beat], wait_ms: None };
+        let beats = HeartbeatRequest { node_id: None, items: vec![item], wait_ms: None };
         let response = session.client.heartbeat(&beats).await?;
         session.end(&report(&response), exit(&response.value))
     }

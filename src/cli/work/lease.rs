@@ -43,9 +43,9 @@ pub(super) struct LeaseDeadline {
 
 impl LeaseDeadline {
     /// Returns the term of a lease that a request sent at `asked` granted or extended.
-    pub(super) fn from(asked: Instant, lease_ms: u64) -> Self {
+    pub(super) fn from(requested_at: Instant, lease_ms: u64) -> Self {
         let length = Duration::from_millis(lease_ms);
-        Self { until: asked + length, length }
+        Self { until: requested_at + length, length }
     }
 
     pub(super) const fn until(self) -> Instant {
@@ -95,7 +95,7 @@ pub(super) async fn keep(
                 return LeaseEndReason::Cancelled;
             }
             // No server responded: try again soon, until the lease ends.
-            Err(error) if error.may_be_answered_yet() && Instant::now() < term.until => {
+            Err(error) if error.may_still_get_response() && Instant::now() < term.until => {
                 next = Instant::now() + (term.length / 10).min(RETRY_INTERVAL_MAX);
             }
             Ok(_) | Err(_) => return LeaseEndReason::Lost,
@@ -109,11 +109,17 @@ mod tests {
 
     #[test]
     fn two_of_three_heartbeats_may_be_lost() {
-        let asked = Instant::now();
-        let term = LeaseDeadline::from(asked, 30_000);
-        assert_eq!(term.next_beat(), asked + Duration::from_secs(10));
-        assert_eq!(term.until, asked + Duration::from_secs(30));
-        assert_eq!(LeaseDeadline::from(asked, 3_000).next_beat(), asked + Duration::from_secs(1));
-        assert_eq!(LeaseDeadline::from(asked, 600_000).next_beat(), asked + HEARTBEAT_INTERVAL_MAX);
+        let requested_at = Instant::now();
+        let term = LeaseDeadline::from(requested_at, 30_000);
+        assert_eq!(term.next_beat(), requested_at + Duration::from_secs(10));
+        assert_eq!(term.until, requested_at + Duration::from_secs(30));
+        assert_eq!(
+            LeaseDeadline::from(requested_at, 3_000).next_beat(),
+            requested_at + Duration::from_secs(1)
+        );
+        assert_eq!(
+            LeaseDeadline::from(requested_at, 600_000).next_beat(),
+            requested_at + HEARTBEAT_INTERVAL_MAX
+        );
     }
 }

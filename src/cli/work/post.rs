@@ -123,8 +123,9 @@ fn statuses(list: &str) -> Result<Vec<u16>, Failure> {
     for word in list.to_ascii_lowercase().split(',').map(str::trim).filter(|_| list != "none") {
         match (word.strip_suffix("xx").map(str::parse::<u16>), word.parse()) {
             // These two are the receiver's way to refuse a job.
-            (Some(Ok(class @ 3..=5)), _) => statuses
-                .extend((class * 100..(class + 1) * 100).filter(|it| ![410, 422].contains(it))),
+            (Some(Ok(class @ 3..=5)), _) => statuses.extend(
+                (class * 100..(class + 1) * 100).filter(|number| ![410, 422].contains(number)),
+            ),
             (_, Ok(status @ 300..=599)) => statuses.push(status),
             _ => {
                 return Err(Failure::usage(format!(
@@ -168,7 +169,8 @@ fn signer(file: &str) -> Result<Signer, String> {
 
 fn read_secret(file: &str) -> Result<String, String> {
     let mut bytes = Vec::new();
-    let read = File::open(file).and_then(|it| it.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
+    let read =
+        File::open(file).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
     match read {
         Err(_) if file.contains(SECRET_PREFIX) || secret_file(file).is_err() => Err(
             "names no file that can be read, and looks like a secret, which isn't shown here: save it in a file, and name that \

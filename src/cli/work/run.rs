@@ -289,7 +289,7 @@ impl RunArgs {
                     if end.as_ref().is_ok_and(ScriptEnd::is_workflow) {
                         end_workflow(&script, running).await;
                     }
-                    job.settle(end).await
+                    job.report_result(end).await
                 };
                 tokio::select! {
                     biased;
@@ -328,7 +328,7 @@ impl RunArgs {
                     () = keep => {}
                 }
                 job.fail("interrupted").await?;
-                job.say("failed", "interrupted");
+                job.print_note("failed", "interrupted");
                 Ok(RunEnd::Exit(Exit::INTERRUPTED))
             }
         }
@@ -360,7 +360,7 @@ async fn claim(
     client: &Client,
     worker: &WorkerId,
 ) -> Result<(GrantedWork, LeaseDeadline), Failure> {
-    let asked = Instant::now();
+    let requested_at = Instant::now();
     let claim = ClaimRequest {
         queues: vec![queue.clone()],
         wait_ms: Some(input::milliseconds(CLAIM_WAIT)),
@@ -368,7 +368,7 @@ async fn claim(
     };
     match client.claim(claim).await?.value.work {
         Some(Work::Granted(work)) => {
-            let term = LeaseDeadline::from(asked, work.lease_expires_in_ms);
+            let term = LeaseDeadline::from(requested_at, work.lease_expires_in_ms);
             Ok((*work, term))
         }
         Some(Work::Lost(_)) | None => {
@@ -439,7 +439,7 @@ struct RunningJob<'a> {
 
 impl RunningJob<'_> {
     /// Reports how the command ended.
-    async fn settle(&self, end: io::Result<ScriptEnd>) -> Result<RunEnd, Failure> {
+    async fn report_result(&self, end: io::Result<ScriptEnd>) -> Result<RunEnd, Failure> {
         let ScriptEnd { status, mut calls } = match end {
             Ok(end) => end,
             Err(error) => {
@@ -456,7 +456,7 @@ impl RunningJob<'_> {
 
         // A killed script keeps its own status.
         let abort = calls.abort.take().filter(|abort| {
-            abort.kind != AbortKind::Killed || status.is_none_or(|it| it.success())
+            abort.kind != AbortKind::Killed || status.is_none_or(|status| status.success())
         });
         let (exit, error) = match (abort, status) {
             (Some(abort), _) if abort.kind == AbortKind::Misuse => (Exit::USAGE, Some(abort.error)),
@@ -475,7 +475,7 @@ impl RunningJob<'_> {
         };
         if let Some(error) = error {
             self.fail(&error).await?;
-            self.say("failed", &format!("exit {}", exit.0));
+            self.print_note("failed", &format!("exit {}", exit.0));
             return Ok(RunEnd::Exit(exit));
         }
 
@@ -487,7 +487,7 @@ impl RunningJob<'_> {
             then: vec![],
         };
         self.report(async || self.client.complete(&request).await).await?;
-        self.say("completed", &format!("exit {}", exit.0));
+        self.print_note("completed", &format!("exit {}", exit.0));
         Ok(RunEnd::Exit(exit))
     }
 
@@ -528,7 +528,7 @@ impl RunningJob<'_> {
         loop {
             let error = match call().await {
                 Ok(_) => return Ok(()),
-                Err(error) if error.may_be_answered_yet() => error,
+                Err(error) if error.may_still_get_response() => error,
                 Err(error) => return Err(error.into()),
             };
             let is_first = failure.is_none();
@@ -552,7 +552,7 @@ impl RunningJob<'_> {
     }
 
     /// Prints a line to stderr, because stdout belongs to the command.
-    fn say(&self, how: &str, detail: &str) {
+    fn print_note(&self, how: &str, detail: &str) {
         let took_ms = u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX);
         let GrantedWork { work_id, attempt, .. } = self.work;
         let took = for_people(took_ms);

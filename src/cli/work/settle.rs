@@ -46,7 +46,7 @@ impl ClaimedJobArgs {
     /// Reads a line of `queue claim`, whether or not the shell has split it.
     pub(super) fn job(&self) -> Result<ClaimedJob, Failure> {
         let arguments = self.first_word.iter().chain(&self.second_word).chain(&self.further_words);
-        let words: Vec<&str> = arguments.flat_map(|it| it.split_whitespace()).collect();
+        let words: Vec<&str> = arguments.flat_map(|argument| argument.split_whitespace()).collect();
         let (id, token_word) = match words[..] {
             [] => return Err(Failure::usage(NO_JOB)),
             [first, ..] if first.starts_with('{') => {
@@ -84,7 +84,7 @@ fn token(text: &str) -> Result<Token, std::num::ParseIntError> {
 
 /// The secrets to mask in an error, a reason or progress, which others can read.
 pub(super) fn secrets(session: &Session) -> Secrets {
-    session.secrets(&ProcessEnvironment::of_this_process())
+    session.secrets(&ProcessEnvironment::current())
 }
 
 /// Reads the value of `--pause-share` or `--pause-queue`.

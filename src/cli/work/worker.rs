@@ -172,7 +172,7 @@ impl WorkerArgs {
         if is_named && let Some(earlier) = predecessor(&client, &options.worker).await {
             // This worker is the newer one, even if the clocks of two machines disagree.
             options.session = options.session.max(earlier.session.unwrap_or(0).saturating_add(1));
-            printer.print(take_over(&earlier));
+            printer.print(takeover_warning(&earlier));
         }
         let addresses = session.credentials.with_scheme(&config.addresses.join(","));
         let (worker, started) = (options.worker.clone(), startup_line(&options, &addresses));
@@ -201,14 +201,14 @@ impl WorkerArgs {
                 ended = &mut command_worker => break ended,
                 () = liveness.touch_when_due() => {}
                 () = signals.next() => {
-                    let (said, what) = if is_draining {
+                    let (mode, what) = if is_draining {
                         (ShutdownMode::Stop, "requeueing the running jobs\n")
                     } else {
                         (ShutdownMode::Drain, "taking no new jobs; a second signal stops the running ones\n")
                     };
                     is_draining = true;
                     // A third signal has no further effect.
-                    if order.try_send(said).is_ok() {
+                    if order.try_send(mode).is_ok() {
                         printer.print(what.to_owned());
                     }
                 }
@@ -295,12 +295,12 @@ fn startup_line(options: &WorkerOptions, addresses: &str) -> String {
 
 /// Returns the earlier worker with this name, if a server knows one and responds soon.
 async fn predecessor(client: &Client, name: &WorkerId) -> Option<Worker> {
-    let asked = timeout(PREDECESSOR_TIMEOUT, client.worker(name)).await;
-    let worker = asked.ok()?.ok()?.value.worker;
+    let lookup = timeout(PREDECESSOR_TIMEOUT, client.worker(name)).await;
+    let worker = lookup.ok()?.ok()?.value.worker;
     worker.session.is_some().then_some(worker)
 }
 
-fn take_over(earlier: &Worker) -> String {
+fn takeover_warning(earlier: &Worker) -> String {
     let Worker { node_id, held, last_seen_ms_ago, .. } = earlier;
     let seen = for_people(*last_seen_ms_ago);
     let jobs = match held {

@@ -39,7 +39,7 @@ impl WorkersArgs {
         match self.worker {
             Some(worker) => {
                 let response = session.client.worker(&worker).await?;
-                session.end(&whole(&response), Exit::OK)
+                session.end(&full_output(&response), Exit::OK)
             }
             None => list(session).await,
         }
@@ -90,7 +90,7 @@ fn row(worker: &Worker) -> [Cell; 5] {
     ]
 }
 
-fn whole(response: &Answer<WorkerResponse>) -> CommandOutput {
+fn full_output(response: &Answer<WorkerResponse>) -> CommandOutput {
     let worker = &response.value.worker;
     let mut pairs: Vec<(&'static str, Cell)> = vec![
         ("worker", (&worker.node_id).into()),
@@ -119,13 +119,13 @@ fn whole(response: &Answer<WorkerResponse>) -> CommandOutput {
         json: response.body.clone(),
         items: None,
         plain: vec![format!("{} {}{state}", worker.node_id, worker.held)],
-        table: Table::of_pairs(pairs),
+        table: Table::from_pairs(pairs),
     }
 }
 
 fn holds(worker: &Worker) -> String {
     // A worker that prefetches holds more jobs than it runs.
-    let concurrency = worker.concurrency.map(|it| format!(" (concurrency {it})"));
+    let concurrency = worker.concurrency.map(|concurrency| format!(" (concurrency {concurrency})"));
     format!("{}{}", worker.held, concurrency.unwrap_or_default())
 }
 
@@ -219,7 +219,7 @@ fn operated(response: &Answer<WorkerOperated>) -> CommandOutput {
         json: response.body.clone(),
         items: None,
         plain: vec![done],
-        table: Table::of_pairs(pairs),
+        table: Table::from_pairs(pairs),
     }
 }
 
@@ -244,7 +244,7 @@ mod tests {
     fn one_worker_is_shown_with_what_it_holds() {
         let body = format!("{WORKER},\"rev\":7}}");
         let response = Answer { value: serde_json::from_str(&body).unwrap(), body: body.into() };
-        let report = whole(&response);
+        let report = full_output(&response);
         assert_eq!(report.plain, ["w1 2 draining"]);
         let rows = format!("{:?}", report.table.rows);
         assert!(rows.contains("gpu=a100, zone=b") && rows.contains("session"), "{rows}");

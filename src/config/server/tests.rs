@@ -344,10 +344,13 @@ fn the_example_file_shows_every_setting_with_its_default() {
         let raw = RawConfig::layered(Audience::Server, &[], file, &environment);
         Config::resolve(&raw, &environment).unwrap().derived.explained
     };
-    for (shown, empty) in resolve(file).iter().zip(resolve(ConfigFile::default())) {
-        let is_default = settings(Audience::Server)
-            .iter()
-            .any(|it| it.key == shown.key && matches!(it.default, DefaultValue::Is(_)));
-        assert!(shown.value == empty.value || !is_default, "{shown:?} {empty:?}");
+    for (explained_setting, empty) in resolve(file).iter().zip(resolve(ConfigFile::default())) {
+        let is_default = settings(Audience::Server).iter().any(|setting| {
+            setting.key == explained_setting.key && matches!(setting.default, DefaultValue::Is(_))
+        });
+        assert!(
+            explained_setting.value == empty.value || !is_default,
+            "{explained_setting:?} {empty:?}"
+        );
     }
 }

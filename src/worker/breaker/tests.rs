@@ -15,13 +15,13 @@ fn work(id: usize, queue: &str, share: Option<usize>) -> GrantedWork {
     let work = json!({
         "work_id": id.to_string(), "queue": queue, "work_type": "t", "payload": 1, "priority": 50, "attempt": 1,
         "max_attempts": 3, "token": 1, "lease_ms": 1, "lease_expires_in_ms": 1, "added_at_ms": 1, "tags": {},
-        "share": share.map(|it| it.to_string()),
+        "share": share.map(|share| share.to_string()),
     });
     serde_json::from_str(&work.to_string()).unwrap()
 }
 
 fn accepted() -> PostOutcome {
-    PostOutcome::AboutJob(Settlement::of_result(ScanResult::default()))
+    PostOutcome::AboutJob(Settlement::from_result(ScanResult::default()))
 }
 
 fn not_found() -> PostOutcome {
@@ -109,7 +109,7 @@ impl Simulation {
             failed_at: None,
         };
         let added = |id: usize| (good_every * u32::try_from(id.saturating_sub(bad)).unwrap(), id);
-        let mut it = Self {
+        let mut simulation = Self {
             scenario,
             start: Instant::now(),
             jobs: (0..bad + good).map(job).collect(),
@@ -122,27 +122,35 @@ impl Simulation {
         };
         let (mut rng, mut order) = (StdRng::seed_from_u64(1), (0..workers).collect::<Vec<_>>());
         let (mut now, mut awaited) = (Duration::ZERO, first_awaited);
-        while now < scenario.duration && awaited < it.jobs.len() {
-            while it.requests.front().is_some_and(|request| request.0 + scenario.latency <= now) {
-                it.respond(now);
+        while now < scenario.duration && awaited < simulation.jobs.len() {
+            while simulation
+                .requests
+                .front()
+                .is_some_and(|request| request.0 + scenario.latency <= now)
+            {
+                simulation.respond(now);
             }
-            while it.scheduled.first().is_some_and(|job| job.0 <= now) {
-                let id = it.scheduled.pop_first().unwrap().1;
-                it.shares[id % shares.max(1)].0.insert(id);
+            while simulation.scheduled.first().is_some_and(|job| job.0 <= now) {
+                let id = simulation.scheduled.pop_first().unwrap().1;
+                simulation.shares[id % shares.max(1)].0.insert(id);
             }
-            if it.shares.iter().any(|share| !share.0.is_empty()) {
+            if simulation.shares.iter().any(|share| !share.0.is_empty()) {
                 order.shuffle(&mut rng);
                 for worker in &order {
-                    it.claim(*worker, now);
+                    simulation.claim(*worker, now);
                 }
             }
-            while it.jobs.get(awaited).and_then(|job| job.completed_at.or(job.failed_at)).is_some()
+            while simulation
+                .jobs
+                .get(awaited)
+                .and_then(|job| job.completed_at.or(job.failed_at))
+                .is_some()
             {
                 awaited += 1;
             }
             now += TICK;
         }
-        it.jobs.split_off(first_awaited)
+        simulation.jobs.split_off(first_awaited)
     }
 
     fn claim(&mut self, worker: usize, now: Duration) {
@@ -150,13 +158,14 @@ impl Simulation {
         if breaker.claim_limits(self.start + now).queues.is_none() {
             return;
         }
-        let free = self.scenario.slots - self.requests.iter().filter(|it| it.1 == worker).count();
+        let free =
+            self.scenario.slots - self.requests.iter().filter(|entry| entry.1 == worker).count();
         let shares = self.shares.len();
         let max = if breaker.is_throttled() { free.min(1) } else { free };
         for _ in 0..max {
             let share = (1..=shares)
                 .map(|step| (self.turn + step) % shares)
-                .find(|it| !self.shares[*it].0.is_empty() && self.shares[*it].1 <= now);
+                .find(|number| !self.shares[*number].0.is_empty() && self.shares[*number].1 <= now);
             let Some(share) = share else { return };
             if self.window.1 <= now {
                 let (starts, period) = self.scenario.rate.unwrap_or((1, Duration::ZERO));
@@ -199,8 +208,13 @@ impl Simulation {
         };
         let paused_until = &mut self.shares[id % shares.max(1)].1;
         *paused_until = (now + pause.unwrap_or_default()).max(*paused_until);
-        let next_of_group = groups.map(|it| id + it).filter(|it| *it < self.jobs.len());
-        self.scheduled.extend(delay.map(|it| (now + it, id)).or(next_of_group.map(|it| (now, it))));
+        let next_of_group =
+            groups.map(|groups| id + groups).filter(|number| *number < self.jobs.len());
+        self.scheduled.extend(
+            delay
+                .map(|delay| (now + delay, id))
+                .or(next_of_group.map(|next_of_group| (now, next_of_group))),
+        );
     }
 }
 
@@ -256,7 +270,7 @@ fn an_outage_fails_no_job_is_not_flooded_and_ends_within_seconds() {
             assert!(ends.first().is_some_and(|at| *at <= outage + SECOND * 11), "{case}");
             assert!(ends.last().is_some_and(|at| *at <= outage + MINUTE * 6), "{case}");
             let posts_before = |end: Duration| {
-                jobs.iter().flat_map(|it| &it.posts).filter(|at| **at < end).count()
+                jobs.iter().flat_map(|job| &job.posts).filter(|at| **at < end).count()
             };
             assert!(posts_before(MINUTE) <= workers * (120 + 60 * 10), "{case}");
             assert!(posts_before(outage) <= workers * 890 * 5, "{case}");

@@ -177,7 +177,7 @@ impl LogBuffer {
     }
 
     /// The order in which buffers fill a request: short output and last lines first, and then in turns.
-    pub(super) fn turn(&self) -> (bool, Option<Instant>) {
+    pub(super) fn send_priority(&self) -> (bool, Option<Instant>) {
         let is_urgent =
             self.unsent.len() <= SMALL_BYTES || self.ended_at.is_some() && !self.is_end_stored;
         (!is_urgent, self.sent_at)
@@ -229,7 +229,10 @@ mod tests {
         let rest = sent(&mut buffer);
         assert!(rest[0].last && rest[0].text.ends_with("x\nthe cause") && !rest[1].last);
         assert_eq!(rest[0].offset + rest[0].text.len() as u64, 10_000_009);
-        assert!(rest.windows(2).all(|it| it[1].offset + it[1].text.len() as u64 == it[0].offset));
+        assert!(
+            rest.windows(2).all(|log_items| log_items[1].offset + log_items[1].text.len() as u64
+                == log_items[0].offset)
+        );
         assert!(bytes(&rest).abs_diff(BYTES_MAX) < 4 && buffer.is_done());
     }
 

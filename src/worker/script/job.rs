@@ -20,7 +20,8 @@ pub const PAUSE: Duration = Duration::from_millis(500);
 
 /// Whether a queue or the cluster has refused a call for lack of space.
 pub fn is_full(error: &ClientError) -> bool {
-    error.is_shortage() || matches!(error, ClientError::Api(it) if it.code == Code::QueueFull)
+    error.is_shortage()
+        || matches!(error, ClientError::Api(api_error) if api_error.code == Code::QueueFull)
 }
 
 /// The job of a script, for the worker and for the script's calls.
@@ -68,13 +69,15 @@ impl ScriptJob<'_> {
         let (file, mut entries) = self.local.unsaved().await;
         let (had_unsaved, has_new) = (!entries.is_empty(), new.is_some());
         match new {
-            Some(Entry::Checkpoint(_)) => entries.retain(|it| !matches!(it, Entry::Checkpoint(_))),
+            Some(Entry::Checkpoint(_)) => {
+                entries.retain(|entry| !matches!(entry, Entry::Checkpoint(_)))
+            }
             Some(Entry::WaitEnd(_)) if !had_unsaved => return Ok(true),
             _ => {}
         }
         entries.extend(new);
         // After a crash, a job repeats the work of a lost checkpoint. A repeated step could change its branch.
-        let has_outcomes = entries.iter().any(|it| !matches!(it, Entry::Checkpoint(_)));
+        let has_outcomes = entries.iter().any(|entry| !matches!(entry, Entry::Checkpoint(_)));
 
         for (position, entry) in entries.iter().enumerate() {
             match self.send(entry).await {
@@ -172,11 +175,11 @@ impl ScriptJob<'_> {
         &self,
         call: impl Fn() -> Call,
     ) -> Result<T, ClientError> {
-        Ok(self.answer(call).await?.value)
+        Ok(self.request_body(call).await?.value)
     }
 
     /// Like [`Self::retrying`], but also returns the response's body.
-    pub async fn answer<T, Call: Future<Output = Result<Answer<T>, ClientError>>>(
+    pub async fn request_body<T, Call: Future<Output = Result<Answer<T>, ClientError>>>(
         &self,
         call: impl Fn() -> Call,
     ) -> Result<Answer<T>, ClientError> {
@@ -187,7 +190,7 @@ impl ScriptJob<'_> {
                 Err(error) => error,
             };
             let is_transient =
-                error.may_be_answered_yet() || matches!(error, ClientError::BadAnswer { .. });
+                error.may_still_get_response() || matches!(error, ClientError::BadAnswer { .. });
             if !is_transient || is_full(&error) || Instant::now() >= deadline {
                 return Err(error);
             }

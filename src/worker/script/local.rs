@@ -142,7 +142,9 @@ impl LocalState {
         let stored = Deserializer::from_slice(&before).into_iter::<WorkflowCalls>().next();
         let mut calls = stored.transpose()?.unwrap_or_default();
 
-        let gone = calls.pending.extract_if(.., |it| self.try_lock(&file_of(&it.name)).is_some());
+        let gone = calls
+            .pending
+            .extract_if(.., |pending_call| self.try_lock(&file_of(&pending_call.name)).is_some());
         if let Some(call) = gone.last() {
             calls.abort(Abort::killed(format!("the process of `{}` was killed", call.name.1)));
         }

@@ -31,7 +31,7 @@ pub enum NextCall<'a> {
 
 impl ScriptJob<'_> {
     /// Asks whether the run may go on. If it may not, the servers end the attempt, unless `keep_lease` is set.
-    pub async fn ask_to_proceed(
+    pub async fn request_proceed(
         &self,
         next: NextCall<'_>,
         path: &RunPath,

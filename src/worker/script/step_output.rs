@@ -77,8 +77,14 @@ impl StepCommand<'_> {
             })
             .stderr(Stdio::piped())
             .spawn()?;
-        let stdout = child.stdout.take().map(|it| Receiver::from_owned_fd(it.into_owned_fd()?));
-        let stderr = child.stderr.take().map(|it| Receiver::from_owned_fd(it.into_owned_fd()?));
+        let stdout = child
+            .stdout
+            .take()
+            .map(|child_stdout| Receiver::from_owned_fd(child_stdout.into_owned_fd()?));
+        let stderr = child
+            .stderr
+            .take()
+            .map(|child_stderr| Receiver::from_owned_fd(child_stderr.into_owned_fd()?));
         let (mut stdout, mut stderr) =
             (OutputPipe(stdout.transpose()?), OutputPipe(stderr.transpose()?));
         let mut value = Vec::new();
@@ -88,7 +94,7 @@ impl StepCommand<'_> {
         let print = |text: &[u8]| {
             if !text.is_empty() {
                 let _lock = job.local.lock_stdout();
-                pass_on(io::stdout(), text);
+                forward(io::stdout(), text);
             }
         };
         let mut on_stdout = |piece: &[u8]| {
@@ -102,7 +108,7 @@ impl StepCommand<'_> {
         };
         let mut on_stderr = |piece: &[u8]| {
             errors.take(piece);
-            pass_on(io::stderr(), piece);
+            forward(io::stderr(), piece);
         };
         let mut read =
             async || tokio::try_join!(stdout.read(&mut on_stdout), stderr.read(&mut on_stderr));
@@ -145,7 +151,7 @@ fn finished_bytes(log: &[u8]) -> usize {
 }
 
 /// The command continues even if nothing reads its log.
-fn pass_on(mut to: impl Write, piece: &[u8]) {
+fn forward(mut to: impl Write, piece: &[u8]) {
     drop(to.write_all(piece).and_then(|()| to.flush()));
 }
 

@@ -56,7 +56,7 @@ impl ScriptEnd {
     fn has_succeeded(&self) -> bool {
         let Self { status, calls } = self;
         let is_complete =
-            status.is_some_and(|it| it.success()) && calls.unawaited_error().is_none();
+            status.is_some_and(|status| status.success()) && calls.unawaited_error().is_none();
         !calls.is_aborted() && (is_complete || calls.restart.is_some())
     }
 }
@@ -98,7 +98,8 @@ impl WorkflowRun<'_> {
 
         self.calls(|calls| {
             // Unlike an exit, a crash must not make the last errors of pending retries final.
-            if let Some(status) = status.filter(|it| was_killed(*it) && !calls.has_error(it.code()))
+            if let Some(status) =
+                status.filter(|status| was_killed(*status) && !calls.has_error(status.code()))
             {
                 calls.abort(Abort::killed(format!("the command ended with {status}")));
             }
@@ -110,7 +111,8 @@ impl WorkflowRun<'_> {
         }
 
         let take_if_done = |calls: &mut WorkflowCalls| {
-            let gives_up = |it: &Abort| it.is_in_step || ended_at.elapsed() > RUNNING_STEPS_TIMEOUT;
+            let gives_up =
+                |abort: &Abort| abort.is_in_step || ended_at.elapsed() > RUNNING_STEPS_TIMEOUT;
             (calls.pending.is_empty() || calls.abort.as_ref().is_some_and(gives_up)).then(|| {
                 let taken = mem::take(calls);
                 calls.abort(Abort::killed("the script has ended".to_owned()));
@@ -143,15 +145,15 @@ impl WorkflowRun<'_> {
         if !history.has_calls || !end.has_succeeded() || end.calls.path.is_caught_up {
             return Ok(None);
         }
-        let reason = self.ask_to_end(&end.calls.path).await;
+        let reason = self.request_end(&end.calls.path).await;
         reason.map_err(|error| postponed("can't check the job's path", &error))
     }
 
-    async fn ask_to_end(self, path: &RunPath) -> Result<Option<String>, ClientError> {
+    async fn request_end(self, path: &RunPath) -> Result<Option<String>, ClientError> {
         loop {
             // A stop would lose the unsaved outcomes.
             let keep_lease = !self.0.flush(None).await?;
-            let response = self.0.ask_to_proceed(NextCall::End, path, keep_lease).await?;
+            let response = self.0.request_proceed(NextCall::End, path, keep_lease).await?;
             match response.status {
                 ProceedStatus::Allowed => return Ok(None),
                 ProceedStatus::Stopped => return Ok(Some(response.reason.unwrap_or_default())),
@@ -216,7 +218,7 @@ impl WorkflowRun<'_> {
     /// Whether an earlier run made a call after this step's error that this run didn't reach, or a step in a pipeline
     /// may have succeeded on its empty output.
     fn was_passed(self, step: &CallName, saved: &SavedResponse, piped: &[CallName]) -> bool {
-        let later = saved.order.iter().flatten().skip_while(|it| *it != step).cloned();
+        let later = saved.order.iter().flatten().skip_while(|entry| *entry != step).cloned();
         let started = saved.started.iter().map(|name| (OutcomeKind::Step, name.clone()));
         later.chain(saved.open_calls()).chain(started).any(|name| {
             !self.0.local.was_called(&name)

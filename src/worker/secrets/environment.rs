@@ -66,7 +66,9 @@ fn is_secret_variable(name: &str) -> bool {
 fn is_secret_name(name: &str) -> bool {
     let mut separated = String::new();
     for sign in name.chars() {
-        if sign.is_ascii_uppercase() && separated.ends_with(|it: char| it.is_ascii_lowercase()) {
+        if sign.is_ascii_uppercase()
+            && separated.ends_with(|separated: char| separated.is_ascii_lowercase())
+        {
             separated.push('_');
         }
         separated.push(sign);
@@ -76,8 +78,10 @@ fn is_secret_name(name: &str) -> bool {
 
 fn has_secret_words(name: &str) -> bool {
     let name = name.to_ascii_uppercase();
-    let words: Vec<&str> =
-        name.split(|sign: char| !sign.is_ascii_alphabetic()).filter(|it| !it.is_empty()).collect();
+    let words: Vec<&str> = name
+        .split(|sign: char| !sign.is_ascii_alphabetic())
+        .filter(|part| !part.is_empty())
+        .collect();
     match words[..] {
         // A limit, such as `MAX_OUTPUT_TOKENS`.
         [.., "TOKENS"] if words.contains(&"MAX") => false,

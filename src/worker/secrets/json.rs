@@ -7,24 +7,24 @@ use super::Secrets;
 impl Secrets {
     /// Masks each string and number of a value that the cluster stores. The rest stays as it was written.
     pub fn masked_json(&self, json: &RawValue) -> Box<RawValue> {
-        let mut shown = String::new();
+        let mut output = String::new();
         let mut rest = json.get();
         while let Some(at) = rest.find(|sign: char| matches!(sign, '"' | '-' | '0'..='9')) {
-            shown.push_str(&rest[..at]);
+            output.push_str(&rest[..at]);
             rest = &rest[at..];
 
             let (scalar, after) = rest.split_at(scalar_bytes(rest));
             let text = serde_json::from_str(scalar).unwrap_or_else(|_| scalar.to_owned());
             let masked = self.masked(&text);
             if masked == text {
-                shown.push_str(scalar);
+                output.push_str(scalar);
             } else {
-                shown.push_str(&Value::String(masked).to_string());
+                output.push_str(&Value::String(masked).to_string());
             }
             rest = after;
         }
-        shown.push_str(rest);
-        RawValue::from_string(shown).expect("only strings replace strings and numbers")
+        output.push_str(rest);
+        RawValue::from_string(output).expect("only strings replace strings and numbers")
     }
 }
 

@@ -28,17 +28,17 @@ pub(super) struct UrlMasker {
 impl UrlMasker {
     /// Takes the next piece. Returns the output that can be shown now.
     pub(super) fn take(&mut self, piece: &[u8], is_end: bool) -> Vec<u8> {
-        let mut shown = Vec::with_capacity(piece.len());
+        let mut masked = Vec::with_capacity(piece.len());
         for &byte in piece {
             if self.position == Position::Password {
                 if is_in_authority(byte) && self.held.len() < HELD_BYTES_MAX {
                     self.held.push(byte);
                     continue;
                 }
-                self.release(&mut shown);
+                self.release(&mut masked);
             }
 
-            shown.push(byte);
+            masked.push(byte);
             self.position = match (self.position, byte) {
                 (Position::User, b':') => Position::Password,
                 (Position::User, _) if is_in_authority(byte) => Position::User,
@@ -49,17 +49,17 @@ impl UrlMasker {
             };
         }
         if is_end {
-            self.release(&mut shown);
+            self.release(&mut masked);
         }
-        shown
+        masked
     }
 
-    fn release(&mut self, shown: &mut Vec<u8>) {
+    fn release(&mut self, masked: &mut Vec<u8>) {
         let password_bytes = self.held.iter().rposition(|byte| *byte == b'@').unwrap_or(0);
         if password_bytes > 0 {
-            shown.extend_from_slice(MASK);
+            masked.extend_from_slice(MASK);
         }
-        shown.extend_from_slice(&self.held[password_bytes..]);
+        masked.extend_from_slice(&self.held[password_bytes..]);
 
         // In a list such as `redis://a:1,redis://b:2`, the next URL has already begun.
         let ends_with_colon = self.held.last().is_none_or(|byte| *byte == b':');

@@ -56,8 +56,8 @@ impl World {
         let (side, mut body) = (call.side as usize, call.body.clone());
         if let Some(grant) = call.grant {
             let (job, token) = self.grants[side][grant].clone();
-            let holding = if body["items"].is_array() { &mut body["items"][0] } else { &mut body };
-            (holding["work_id"], holding["token"]) = (job.into(), token);
+            let lease = if body["items"].is_array() { &mut body["items"][0] } else { &mut body };
+            (lease["work_id"], lease["token"]) = (job.into(), token);
         }
         let body = replaced(&body, "@", &self.mark);
         let is_run = call.path.starts_with("/schedules");
@@ -146,7 +146,7 @@ impl Call {
                 let id = format!("s@:r@{}", step / 50 + 1);
                 call("/work/add", json!({"work_id": id, "queue": "a@1", "delay_ms": "1h"}))
             }
-            _ => draw.of_holder(),
+            _ => draw.for_holder(),
         }
     }
 }
@@ -229,7 +229,7 @@ impl CallGenerator<'_> {
     }
 
     /// A call with one of the latest grants: of this side, or of the other one, with its true fencing token.
-    fn of_holder(&mut self) -> Call {
+    fn for_holder(&mut self) -> Call {
         let verb = *[
             "start",
             "heartbeat",

@@ -28,7 +28,7 @@ impl Fixture {
     #[expect(deprecated, reason = "aws-lc-rs makes the build much larger")]
     pub(super) fn start() -> Self {
         let other = std::env::var_os("QUORATE_UNDER_TEST");
-        let mut user = other.map_or_else(User::new, |queue| User::of(queue.as_ref()));
+        let mut user = other.map_or_else(User::new, |queue| User::from_queue(queue.as_ref()));
         let (key, port) = (user.path("key").display().to_string(), two_ports());
         user.queue(&["keygen", "--cluster", &key]).with_code(0);
         user.set("QUEUE_CLUSTER_KEY_FILE", &key);

@@ -41,7 +41,7 @@ pub(super) enum Reply {
 
 impl Reply {
     /// A whole reply. Each of the headers ends with CR LF.
-    pub(super) fn of(status: u16, headers: &str, body: impl AsRef<[u8]>) -> Self {
+    pub(super) fn new(status: u16, headers: &str, body: impl AsRef<[u8]>) -> Self {
         Self::Say(bytes(status, headers, body.as_ref()))
     }
 
@@ -101,7 +101,8 @@ impl Receiver {
     /// Waits for a request for this job, and returns all of them.
     #[track_caller]
     pub(super) fn requests_for(&self, id: &str) -> Vec<Request> {
-        let found = || self.requests().into_iter().filter(|it| it.id() == id).collect::<Vec<_>>();
+        let found =
+            || self.requests().into_iter().filter(|request| request.id() == id).collect::<Vec<_>>();
         assert!(until(TIMEOUT, || !found().is_empty()), "{id} was not posted");
         found()
     }

@@ -6,7 +6,7 @@ use crate::closed::ClosedCluster;
 fn start() -> ClosedCluster {
     let mut cluster = servers(3);
     cluster.environment.push(("QUEUE_AUTO_JOIN".into(), "true".into()));
-    ClosedCluster::of(cluster)
+    ClosedCluster::new(cluster)
 }
 
 #[test]

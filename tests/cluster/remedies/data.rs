@@ -61,7 +61,7 @@ fn damage(closed: &mut ClosedCluster, id: &str) {
     let mark = format!("<{id}>");
     let (path, mut bytes, offset) = closed.cluster.eventually("the payload is in a file", || {
         files(&closed.cluster.data_dir(0).join("payloads")).into_iter().find_map(|(path, bytes)| {
-            let offset = bytes.windows(mark.len()).position(|it| it == mark.as_bytes())?;
+            let offset = bytes.windows(mark.len()).position(|byte| byte == mark.as_bytes())?;
             Some((path, bytes, offset))
         })
     });
@@ -157,14 +157,15 @@ pub(super) fn a_rate_beyond_the_memory_gets_a_shorter_retention() {
 
 // Also: `add-voter` names a disk that is too small for the queue, and succeeds after a purge.
 pub(super) fn a_full_disk_is_purged() {
-    if !Command::new("unshare").args(["-rm", "true"]).status().is_ok_and(|it| it.success()) {
+    if !Command::new("unshare").args(["-rm", "true"]).status().is_ok_and(|status| status.success())
+    {
         return eprintln!(
             "SKIPPED: a small disk needs `unshare`, and the right to make namespaces"
         );
     }
     let mut cluster = servers(3);
     cluster.environment.push(("QUEUE_DISK_RESERVE_BYTES".into(), (8 << 20).to_string()));
-    let mut closed = ClosedCluster::of(cluster);
+    let mut closed = ClosedCluster::new(cluster);
     closed.run(0, "queue remove-voter n3");
     closed.wipe(2);
     let on_small_disk = closed.cluster.directory.path().join("on-small-disk");

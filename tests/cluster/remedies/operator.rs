@@ -34,7 +34,7 @@ pub(super) fn servers(count: usize) -> Cluster {
 
 /// The same servers, running and closed.
 pub(super) fn start(count: usize) -> ClosedCluster {
-    ClosedCluster::of(servers(count))
+    ClosedCluster::new(servers(count))
 }
 
 impl ClosedCluster {
@@ -78,10 +78,14 @@ impl ClosedCluster {
         let claim =
             std::fmt::from_fn(|f| write!(f, "{code} with {words:?}: {:?}", self.problems(server)));
         let remedy = wait_for(claim, PROBLEM_TIMEOUT, || {
-            let problems = self.problems(server)?.into_iter().filter(|it| it["code"] == code);
-            problems.map(|it| it["mend"].as_str().unwrap().to_owned()).find(|it| it.contains(words))
+            let problems =
+                self.problems(server)?.into_iter().filter(|problem| problem["code"] == code);
+            problems
+                .map(|problems| problems["mend"].as_str().unwrap().to_owned())
+                .find(|text| text.contains(words))
         });
-        let commands = remedy.split('`').skip(1).step_by(2).filter(|it| it.starts_with("queue "));
+        let commands =
+            remedy.split('`').skip(1).step_by(2).filter(|text| text.starts_with("queue "));
         commands.map(str::to_owned).collect::<Vec<_>>().try_into().unwrap()
     }
 
@@ -96,7 +100,7 @@ impl ClosedCluster {
     pub(super) fn await_cleared_at(&self, server: usize, code: &str) {
         self.cluster.wait_ready(server);
         self.cluster.eventually(&format!("{code} is cleared at server {server}"), || {
-            self.problems(server)?.iter().all(|it| it["code"] != code).then_some(())
+            self.problems(server)?.iter().all(|problem| problem["code"] != code).then_some(())
         });
     }
 

@@ -71,10 +71,10 @@ async fn a_repeated_add_keeps_the_identity_of_the_first() {
     let server = Server::start(vec![Reply::Drop, refuse(Code::NoLeader), added()]).await;
     let client = client_of(&[&server.address], 5000);
     client.add(AddRequest::default()).await.unwrap();
-    let asked = server.asked();
-    assert_eq!(asked.len(), 3);
-    assert_eq!(asked[0].1["work_id"].as_str().unwrap().len(), 26);
-    assert!(asked.iter().all(|request| *request == asked[0]), "{asked:?}");
+    let requests = server.asked();
+    assert_eq!(requests.len(), 3);
+    assert_eq!(requests[0].1["work_id"].as_str().unwrap().len(), 26);
+    assert!(requests.iter().all(|request| *request == requests[0]), "{requests:?}");
 }
 
 #[tokio::test]
@@ -85,10 +85,11 @@ async fn a_repeated_claim_keeps_its_request_id_and_waits_only_what_is_left() {
     let response = client.claim(a_claim(30_000)).await.unwrap();
     let least = 30_000 - milliseconds(before.elapsed());
     assert!(response.value.work.is_some());
-    let asked = server.asked();
-    let [first, second] = [0, 1].map(|place: usize| asked[place].1["wait_ms"].as_u64().unwrap());
-    assert!(least <= second && second < first && first <= 30_000, "{asked:?}");
-    assert_eq!(asked[0].1["request_id"], asked[1].1["request_id"]);
+    let requests = server.asked();
+    let [first, second] =
+        [0, 1].map(|position: usize| requests[position].1["wait_ms"].as_u64().unwrap());
+    assert!(least <= second && second < first && first <= 30_000, "{requests:?}");
+    assert_eq!(requests[0].1["request_id"], requests[1].1["request_id"]);
 }
 
 #[tokio::test]
@@ -122,10 +123,13 @@ async fn a_batch_repeated_under_its_request_id_is_the_same_request() {
     for _ in 0..2 {
         client.add_batch(batch.clone()).await.unwrap();
     }
-    let asked = server.asked();
-    assert!(asked.len() == 3 && asked.iter().all(|request| *request == asked[0]), "{asked:?}");
-    assert_eq!(asked[0].1["request_id"], "mine");
-    assert!(asked[0].1["items"][0].get("work_id").is_none(), "{asked:?}");
+    let requests = server.asked();
+    assert!(
+        requests.len() == 3 && requests.iter().all(|request| *request == requests[0]),
+        "{requests:?}"
+    );
+    assert_eq!(requests[0].1["request_id"], "mine");
+    assert!(requests[0].1["items"][0].get("work_id").is_none(), "{requests:?}");
 }
 
 #[tokio::test]
@@ -198,9 +202,9 @@ async fn a_poll_that_is_answered_early_goes_on() {
     let server = Server::start(vec![Reply::Json(none), granted()]).await;
     let response = client_of(&[&server.address], 5000).claim(a_claim(60_000)).await.unwrap();
     assert!(response.value.work.is_some());
-    let asked = server.asked();
-    assert_eq!((asked.len(), &asked[0].1["request_id"]), (2, &asked[1].1["request_id"]));
-    assert!(asked[1].1["wait_ms"].as_u64().unwrap() < 60_000, "{asked:?}");
+    let requests = server.asked();
+    assert_eq!((requests.len(), &requests[0].1["request_id"]), (2, &requests[1].1["request_id"]));
+    assert!(requests[1].1["wait_ms"].as_u64().unwrap() < 60_000, "{requests:?}");
 }
 
 // Situation: the only server responds to a long poll early and stops, and nothing listens until it is back. Claim: the
@@ -319,16 +323,16 @@ async fn a_server_with_a_long_poll_is_asked_whether_it_is_there_and_kept() {
 
 /// A server that responds to a request only when it is notified. Until then it says that it isn't ready, or says
 /// nothing.
-async fn late(is_silent: bool, response: Value, told: Arc<Notify>) -> Uri {
+async fn late(is_silent: bool, response: Value, reported: Arc<Notify>) -> Uri {
     let (listener, address) = hung().await;
     tokio::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
-            let (told, response) = (Arc::clone(&told), response.to_string());
+            let (reported, response) = (Arc::clone(&reported), response.to_string());
             tokio::spawn(async move {
                 let mut request = [0; 4096];
                 let length = stream.read(&mut request).await.unwrap();
                 let (status, body) = if !request[..length].starts_with(b"GET /ready") {
-                    told.notified().await;
+                    reported.notified().await;
                     ("200 OK", response)
                 } else if is_silent {
                     std::future::pending().await
@@ -350,11 +354,11 @@ async fn late(is_silent: bool, response: Value, told: Arc<Notify>) -> Uri {
 #[tokio::test]
 async fn the_next_server_is_asked_besides_one_that_is_not_well() {
     for (is_silent, is_claim) in [(true, true), (true, false), (false, true), (false, false)] {
-        let told = Arc::new(Notify::new());
+        let reported = Arc::new(Notify::new());
         let Reply::Json(response) = (if is_claim { granted() } else { added() }) else {
             unreachable!("it is JSON")
         };
-        let first = late(is_silent, response, Arc::clone(&told)).await;
+        let first = late(is_silent, response, Arc::clone(&reported)).await;
         let (second, second_address) = hung().await;
         let client = client_of(&[&first, &second_address], 600_000);
         let calling = tokio::spawn(async move {
@@ -365,7 +369,7 @@ async fn the_next_server_is_asked_besides_one_that_is_not_well() {
             }
         });
         let (_stream, _) = second.accept().await.unwrap();
-        told.notify_one();
+        reported.notify_one();
         let ended = tokio::time::timeout(Duration::from_secs(30), calling).await;
         ended.expect("the first answer counts").unwrap().unwrap();
     }
@@ -375,14 +379,14 @@ async fn the_next_server_is_asked_besides_one_that_is_not_well() {
 // call. Claim: the denial doesn't end the call.
 #[tokio::test]
 async fn a_denial_does_not_speak_for_a_server_that_is_still_at_it() {
-    let told = Arc::new(Notify::new());
+    let reported = Arc::new(Notify::new());
     let Reply::Json(response) = settled() else { unreachable!("it is JSON") };
-    let first = late(false, response, Arc::clone(&told)).await;
+    let first = late(false, response, Arc::clone(&reported)).await;
     let denies = Server::start(vec![refuse(Code::Forbidden)]).await;
     let client = client_of(&[&first, &denies.address], 600_000);
     let calling = tokio::spawn(async move { client.cancel(JobId::parse("a").unwrap()).await });
     wait_for_async("a request", Duration::from_mins(10), async || !denies.asked().is_empty()).await;
-    told.notify_one();
+    reported.notify_one();
     calling.await.unwrap().unwrap();
 }
 
@@ -454,9 +458,9 @@ async fn get_waits_in_the_query() {
     let client = client_of(&[&server.address], 5000);
     let job = client.get(&JobId::parse("a").unwrap(), Duration::from_secs(90)).await.unwrap();
     assert_eq!(job.value.job.work_type, WorkType::parse("t").ok());
-    let asked = server.asked();
-    let wait_ms: u64 = asked[0].0.strip_prefix("/work/get/a?wait_ms=").unwrap().parse().unwrap();
-    assert!((1000..=60_000).contains(&wait_ms), "at most one long poll's wait: {asked:?}");
+    let requests = server.asked();
+    let wait_ms: u64 = requests[0].0.strip_prefix("/work/get/a?wait_ms=").unwrap().parse().unwrap();
+    assert!((1000..=60_000).contains(&wait_ms), "at most one long poll's wait: {requests:?}");
 }
 
 #[tokio::test]
@@ -538,9 +542,12 @@ async fn a_repeated_operation_keeps_its_request_id() {
             _ => client.resume_worker(&worker).await.map(drop),
         };
         ended.unwrap();
-        let asked = server.asked();
-        assert!(asked.len() == 3 && asked.iter().all(|request| *request == asked[0]), "{asked:?}");
-        ids.push(asked[0].1["request_id"].as_str().unwrap().to_owned());
+        let requests = server.asked();
+        assert!(
+            requests.len() == 3 && requests.iter().all(|request| *request == requests[0]),
+            "{requests:?}"
+        );
+        ids.push(requests[0].1["request_id"].as_str().unwrap().to_owned());
     }
     ids.sort();
     ids.dedup();
@@ -552,9 +559,9 @@ async fn a_list_goes_on_where_the_servers_page_ended() {
     let page = json!({"items": [], "next": "of the server's", "rev": 1});
     let server = Server::start(vec![Reply::Json(page)]).await;
     let client = client_of(&[&server.address], 5000);
-    let wanted = ListRequest { limit: 3, ..ListRequest::default() };
-    let first = client.list(&wanted).await.unwrap();
-    client.list(&ListRequest { after: first.value.next, ..wanted }).await.unwrap();
+    let request = ListRequest { limit: 3, ..ListRequest::default() };
+    let first = client.list(&request).await.unwrap();
+    client.list(&ListRequest { after: first.value.next, ..request }).await.unwrap();
     let paths: Vec<String> = server.asked().into_iter().map(|(path, _)| path).collect();
     assert_eq!(paths, ["/work/list?limit=3", "/work/list?limit=3&after=of%20the%20server%27s"]);
 }

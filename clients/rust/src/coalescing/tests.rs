@@ -59,10 +59,10 @@ async fn adds_at_the_same_time_are_one_request_and_each_has_its_own_answer() {
     let (server, client) = scripted(vec![added(&[of("a"), refused, of("c")])]).await;
     let (first, second, third) =
         tokio::join!(client.add(job("a")), client.add(job("b")), client.add(job("c")));
-    let asked = server.asked();
-    assert_eq!(asked.len(), 1, "{asked:?}");
+    let requests = server.asked();
+    assert_eq!(requests.len(), 1, "{requests:?}");
     assert_eq!(
-        (&*asked[0].0, asked[0].1["items"].as_array().unwrap().len()),
+        (&*requests[0].0, requests[0].1["items"].as_array().unwrap().len()),
         ("/work/add_batch", 3)
     );
     assert_eq!((first.unwrap().work_id.as_str(), third.unwrap().work_id.as_str()), ("a", "c"));
@@ -104,9 +104,9 @@ async fn claimants_share_a_claim_and_who_gets_nothing_goes_on_waiting() {
         Work::Lost(lost) => panic!("{lost:?}"),
     });
     assert_eq!(ids.collect::<Vec<_>>(), ["a", "b", "c"]);
-    let asked = server.asked();
-    assert_eq!([&asked[0].1["max"], &asked[1].1["max"]], [3, 1]);
-    assert!(asked[0].1["wait_ms"].as_u64().unwrap() <= 8000, "the shortest wait: {asked:?}");
+    let requests = server.asked();
+    assert_eq!([&requests[0].1["max"], &requests[1].1["max"]], [3, 1]);
+    assert!(requests[0].1["wait_ms"].as_u64().unwrap() <= 8000, "the shortest wait: {requests:?}");
 }
 
 // Situation: all requests wait for a job for an hour, and another claimant waits for a slot in them. Claim: a
@@ -122,9 +122,12 @@ async fn a_claimant_whose_time_is_up_does_not_wait_for_the_polls_of_others() {
     };
     assert!(matches!(in_time(0).await, Some(Work::Granted(work)) if work.work_id.as_str() == "a"));
     assert!(in_time(30).await.is_none());
-    let asked = server.asked();
+    let requests = server.asked();
     let alone = |(_, body): &(String, Value)| body["max"] == 1 && body.get("wait_ms").is_none();
-    assert!(asked.len() == 4 && asked[2..].iter().all(alone), "the others wait on: {asked:?}");
+    assert!(
+        requests.len() == 4 && requests[2..].iter().all(alone),
+        "the others wait on: {requests:?}"
+    );
 }
 
 #[tokio::test]
@@ -162,8 +165,8 @@ async fn a_job_granted_to_a_claimant_that_left_is_released() {
         () = until(|| !server.asked().is_empty()) => {}
     }
     until(|| server.asked().len() > 1).await;
-    let asked = server.asked();
-    assert_eq!((&*asked[1].0, &asked[1].1["work_id"]), ("/work/release", &json!("a")));
+    let requests = server.asked();
+    assert_eq!((&*requests[1].0, &requests[1].1["work_id"]), ("/work/release", &json!("a")));
 }
 
 // Situation: a worker ends while the response to its claim is on its way. Claim: it learns of the job, so it can release the job.
@@ -177,8 +180,8 @@ async fn a_withdrawn_claim_still_brings_the_job_that_it_got() {
     let (work, ()) = tokio::join!(client.claim(claim(9000)), withdraw);
     assert!(matches!(work, Ok(Some(Work::Granted(_)))), "{work:?}");
     assert!(client.claim(claim(9000)).await.unwrap().is_none());
-    let asked = server.asked();
-    let [(_, first), (_, again)] = &asked[..] else { panic!("{asked:?}") };
+    let requests = server.asked();
+    let [(_, first), (_, again)] = &requests[..] else { panic!("{requests:?}") };
     assert_eq!((&again["request_id"], again.get("wait_ms")), (&first["request_id"], None));
 }
 
@@ -204,7 +207,10 @@ async fn completions_at_the_same_time_share_a_claim() {
     assert!(matches!(second, Err(ClientError::Api(error)) if error.code == Code::StaleToken));
     assert!(third.unwrap().1.is_none(), "it claims again");
     until(|| server.asked().len() == 2).await;
-    let asked = server.asked();
-    assert_eq!((&*asked[0].0, &asked[0].1["next"]["max"]), ("/work/complete_batch", &json!(2)));
-    assert_eq!((&*asked[1].0, &asked[1].1["work_id"]), ("/work/release", &json!("y")));
+    let requests = server.asked();
+    assert_eq!(
+        (&*requests[0].0, &requests[0].1["next"]["max"]),
+        ("/work/complete_batch", &json!(2))
+    );
+    assert_eq!((&*requests[1].0, &requests[1].1["work_id"]), ("/work/release", &json!("y")));
 }

@@ -92,7 +92,7 @@ async fn searches_for_the_same_leader_become_rare() {
 async fn a_silent_follower_is_asked_rarely() {
     let mut search = LeaderSearch::default();
     assert!(search.take_watch());
-    search.note_watch_response(Instant::now());
+    search.record_watch_response(Instant::now());
     advance(WATCH_INTERVAL).await;
     assert!(search.take_watch());
     advance(WATCH_INTERVAL).await;

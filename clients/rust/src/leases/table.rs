@@ -84,7 +84,7 @@ impl LeaseEntry {
 
 impl LeaseTable {
     /// Whether a call for news must be open: the worker holds jobs, or may be granted some.
-    pub(super) fn needs_news(&self) -> bool {
+    pub(super) fn needs_update(&self) -> bool {
         self.has_claimed || !self.kept.is_empty()
     }
 
@@ -104,7 +104,7 @@ impl LeaseTable {
     ) -> watch::Receiver<Option<Lost>> {
         let (lost, hears) = watch::channel(None);
         let length = Duration::from_millis(work.lease_expires_in_ms);
-        let mut kept = LeaseEntry {
+        let mut entry = LeaseEntry {
             work_id: work.work_id.clone(),
             granted: Duration::from_millis(work.lease_ms),
             length,
@@ -113,25 +113,25 @@ impl LeaseTable {
             progress: None,
             lost,
         };
-        let is_short = self.extended_to > kept.granted;
-        kept.due_at += if is_short {
-            kept.heartbeat_interval().min(LENGTHEN_AFTER)
+        let is_short = self.extended_to > entry.granted;
+        entry.due_at += if is_short {
+            entry.heartbeat_interval().min(LENGTHEN_AFTER)
         } else {
-            kept.heartbeat_interval()
+            entry.heartbeat_interval()
         };
-        self.kept.insert(work.token, kept);
+        self.kept.insert(work.token, entry);
         hears
     }
 
     /// Brings a job's first heartbeat forward, unless the job is short or a heartbeat was sent recently.
     pub(super) fn beat_early(&mut self, token: Token, now: Duration) {
-        if let Some(kept) = self.kept.get_mut(&token) {
+        if let Some(entry) = self.kept.get_mut(&token) {
             let next_at = if self.beaten_at.is_zero() {
                 now
             } else {
-                self.beaten_at + kept.heartbeat_interval()
+                self.beaten_at + entry.heartbeat_interval()
             };
-            kept.due_at = kept.due_at.min(next_at.max(now + SHORT_JOB));
+            entry.due_at = entry.due_at.min(next_at.max(now + SHORT_JOB));
         }
     }
 
@@ -141,8 +141,8 @@ impl LeaseTable {
 
     /// Sends progress with a heartbeat at once.
     pub(super) fn report(&mut self, token: Token, progress: Box<RawValue>, now: Duration) {
-        if let Some(kept) = self.kept.get_mut(&token) {
-            (kept.progress, kept.due_at) = (Some(progress), now);
+        if let Some(entry) = self.kept.get_mut(&token) {
+            (entry.progress, entry.due_at) = (Some(progress), now);
         }
     }
 
@@ -156,18 +156,18 @@ impl LeaseTable {
 
     /// Makes all leases due now, because this machine has slept and may have lost them.
     pub(super) fn wake(&mut self, now: Duration) {
-        self.kept.values_mut().for_each(|kept| kept.due_at = now);
+        self.kept.values_mut().for_each(|entry| entry.due_at = now);
     }
 
     /// The time of the next heartbeat.
     pub(super) fn next_beat(&self) -> Option<Duration> {
-        let due_at = self.kept.values().map(|kept| kept.due_at).min();
+        let due_at = self.kept.values().map(|entry| entry.due_at).min();
         due_at.or_else(|| self.is_drained.then(|| self.beaten_at + DRAINED_PAUSE))
     }
 
     /// The time at which the first lease counts as lost.
     pub(super) fn next_end(&self) -> Option<Duration> {
-        self.kept.values().filter(|kept| !kept.is_cancelled()).map(LeaseEntry::lost_at).min()
+        self.kept.values().filter(|entry| !entry.is_cancelled()).map(LeaseEntry::lost_at).min()
     }
 
     /// A heartbeat for each lease that is due now or soon.
@@ -176,12 +176,12 @@ impl LeaseTable {
         let due = self
             .kept
             .iter_mut()
-            .filter(|(_, kept)| kept.due_at < now + kept.heartbeat_interval() / 2);
+            .filter(|(_, entry)| entry.due_at < now + entry.heartbeat_interval() / 2);
         due.take(BATCH_ITEMS_MAX)
-            .map(|(token, kept)| {
-                kept.due_at = now + kept.heartbeat_interval();
-                let progress = kept.progress.take();
-                kept.beat(*token, self.extended_to, progress)
+            .map(|(token, entry)| {
+                entry.due_at = now + entry.heartbeat_interval();
+                let progress = entry.progress.take();
+                entry.beat(*token, self.extended_to, progress)
             })
             .collect()
     }
@@ -189,52 +189,53 @@ impl LeaseTable {
     /// A heartbeat for each lease, for a call that waits for news. A job that was lost before the call ends it at once.
     /// The leases stay due, because the response to such a call may come too late to rely on.
     pub(super) fn all(&self) -> Vec<HeartbeatItem> {
-        let beat = |(token, kept): (&Token, &LeaseEntry)| kept.beat(*token, self.extended_to, None);
-        let held = self.kept.iter().filter(|(_, kept)| !kept.is_cancelled());
+        let beat =
+            |(token, entry): (&Token, &LeaseEntry)| entry.beat(*token, self.extended_to, None);
+        let held = self.kept.iter().filter(|(_, entry)| !entry.is_cancelled());
         held.take(BATCH_ITEMS_MAX).map(beat).collect()
     }
 
     /// Notes that a call for news begins.
-    pub(super) fn note_call(&mut self) {
+    pub(super) fn record_call(&mut self) {
         (self.has_claimed, self.has_called) = (false, true);
     }
 
     /// Updates the leases after a response to a request that was sent at `asked`.
-    pub(super) fn note(&mut self, response: &HeartbeatResponse, asked: Duration) {
+    pub(super) fn record(&mut self, response: &HeartbeatResponse, requested: Duration) {
         self.is_drained = response.drain;
         for beaten in response.items.iter().chain(response.lost.iter().flatten()) {
-            self.note_one(beaten, asked);
+            self.record_one(beaten, requested);
         }
     }
 
-    fn note_one(&mut self, beaten: &HeartbeatResult, asked: Duration) {
-        let Some(kept) = self.kept.get_mut(&beaten.token) else { return };
+    fn record_one(&mut self, beaten: &HeartbeatResult, requested: Duration) {
+        let Some(entry) = self.kept.get_mut(&beaten.token) else { return };
         match beaten.status {
-            _ if kept.is_cancelled() => {}
+            _ if entry.is_cancelled() => {}
             HeartbeatStatus::Extended => {
                 let left = beaten.lease_expires_in_ms.map(Duration::from_millis);
-                let length = left.unwrap_or(kept.granted);
-                if asked + length > kept.ends_at {
-                    (kept.length, kept.ends_at) = (length, asked + length);
+                let length = left.unwrap_or(entry.granted);
+                if requested + length > entry.ends_at {
+                    (entry.length, entry.ends_at) = (length, requested + length);
                 }
             }
             HeartbeatStatus::Lost => self.lose(beaten.token, Lost::Taken),
             HeartbeatStatus::CancelRequested => {
-                kept.lost.send_replace(Some(Lost::Cancelled));
+                entry.lost.send_replace(Some(Lost::Cancelled));
             }
         }
     }
 
     /// Sends heartbeats again soon, because these failed. `is_unanswered`: the same heartbeats may succeed then.
     pub(super) fn miss(&mut self, beats: Vec<HeartbeatItem>, is_unanswered: bool, now: Duration) {
-        for beat in beats {
-            let Some(kept) = self.kept.get_mut(&beat.token) else { continue };
-            if beat.progress.is_some() && !is_unanswered {
+        for item in beats {
+            let Some(entry) = self.kept.get_mut(&item.token) else { continue };
+            if item.progress.is_some() && !is_unanswered {
                 // A refused progress report must not cost the lease, so the next heartbeat is sent without the report.
-                kept.due_at = now;
+                entry.due_at = now;
             } else {
-                kept.progress = kept.progress.take().or(beat.progress);
-                kept.due_at = now + PAUSE.min(kept.heartbeat_interval() / 4);
+                entry.progress = entry.progress.take().or(item.progress);
+                entry.due_at = now + PAUSE.min(entry.heartbeat_interval() / 4);
             }
         }
     }
@@ -242,15 +243,15 @@ impl LeaseTable {
     /// Gives up the leases that count as lost by now.
     pub(super) fn expire(&mut self, now: Duration) {
         let ended =
-            self.kept.iter().filter(|(_, kept)| !kept.is_cancelled() && kept.lost_at() <= now);
+            self.kept.iter().filter(|(_, entry)| !entry.is_cancelled() && entry.lost_at() <= now);
         for token in ended.map(|(token, _)| *token).collect::<Vec<_>>() {
             self.lose(token, Lost::Expired);
         }
     }
 
     fn lose(&mut self, token: Token, why: Lost) {
-        if let Some(kept) = self.kept.remove(&token) {
-            kept.lost.send_replace(Some(why));
+        if let Some(entry) = self.kept.remove(&token) {
+            entry.lost.send_replace(Some(why));
         }
     }
 }
@@ -315,7 +316,7 @@ mod tests {
     #[test]
     fn an_extended_lease_counts_from_before_the_request_that_extended_it() {
         let (mut table, _hears) = table(&[(1, 30_000)]);
-        table.note(&answer(1, HeartbeatStatus::Extended, Some(30_000)), NOW + seconds(10));
+        table.record(&answer(1, HeartbeatStatus::Extended, Some(30_000)), NOW + seconds(10));
         assert_eq!(table.next_end(), Some(NOW + seconds(39)));
     }
 
@@ -328,7 +329,7 @@ mod tests {
         assert_eq!(*hears[0].borrow(), None);
         table.expire(end);
         assert_eq!(*hears[0].borrow(), Some(Lost::Expired));
-        assert!(!table.needs_news());
+        assert!(!table.needs_update());
     }
 
     #[test]
@@ -338,9 +339,9 @@ mod tests {
             (HeartbeatStatus::CancelRequested, Lost::Cancelled),
         ] {
             let (mut table, hears) = table(&[(1, 30_000)]);
-            table.note(&answer(2, status, None), NOW);
+            table.record(&answer(2, status, None), NOW);
             assert_eq!(*hears[0].borrow(), None);
-            table.note(&answer(1, status, None), NOW);
+            table.record(&answer(1, status, None), NOW);
             assert_eq!(*hears[0].borrow(), Some(why));
         }
     }
@@ -348,7 +349,7 @@ mod tests {
     #[test]
     fn a_cancelled_job_stays_only_in_the_periodic_heartbeats_until_it_ends() {
         let (mut table, hears) = table(&[(1, 30_000)]);
-        table.note(&answer(1, HeartbeatStatus::CancelRequested, None), NOW);
+        table.record(&answer(1, HeartbeatStatus::CancelRequested, None), NOW);
         table.expire(NOW + seconds(60));
         assert_eq!((*hears[0].borrow(), table.next_end()), (Some(Lost::Cancelled), None));
         assert!(table.all().is_empty());
@@ -401,20 +402,20 @@ mod tests {
     #[test]
     fn a_worker_that_claims_calls_for_news_before_it_holds_a_job() {
         let (mut table, _hears) = table(&[]);
-        assert!(!table.needs_news());
+        assert!(!table.needs_update());
         table.expect_jobs();
-        assert!(table.needs_news() && !table.has_called());
-        table.note_call();
-        assert!(table.all().is_empty() && !table.needs_news() && table.has_called());
+        assert!(table.needs_update() && !table.has_called());
+        table.record_call();
+        assert!(table.all().is_empty() && !table.needs_update() && table.has_called());
         table.hold(&work((1, 3_000)), NOW);
-        assert!(table.all().len() == 1 && table.needs_news());
+        assert!(table.all().len() == 1 && table.needs_update());
     }
 
     #[test]
     fn a_drained_worker_without_jobs_asks_whether_it_may_claim_again() {
         let (mut table, _hears) = table(&[]);
         assert_eq!(table.next_beat(), None);
-        table.note(
+        table.record(
             &HeartbeatResponse { drain: true, ..answer(1, HeartbeatStatus::Lost, None) },
             NOW,
         );

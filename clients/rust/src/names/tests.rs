@@ -38,7 +38,8 @@ impl FakeName {
         let name = FAKES.lock().unwrap().get(host).cloned()?;
         *name.look_ups.lock().unwrap() += 1;
         let record = name.record.lock().unwrap();
-        let record = name.changed.wait_while(record, |it| it.is_none()).unwrap().clone()?;
+        let record =
+            name.changed.wait_while(record, |changed| changed.is_none()).unwrap().clone()?;
         let found = record.iter().map(|last| SocketAddr::from(([127, 0, 0, *last], 0))).collect();
         Some(if record.is_empty() { Err(io::Error::other("no such name")) } else { Ok(found) })
     }

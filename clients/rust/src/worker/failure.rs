@@ -99,7 +99,7 @@ impl Failure {
         self
     }
 
-    pub(super) fn of_panic(panic: &(dyn Any + Send)) -> Self {
+    pub(super) fn from_panic(panic: &(dyn Any + Send)) -> Self {
         let text = panic.downcast_ref::<String>().map(String::as_str);
         let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
         Self::new(format!("panicked: {}", text.unwrap_or_default()))
@@ -140,6 +140,6 @@ impl<E: Error> From<E> for Failure {
     fn from(error: E) -> Self {
         let causes =
             iter::successors(error.source(), |cause: &&(dyn Error + 'static)| (*cause).source());
-        Self::new(causes.fold(error.to_string(), |said, cause| format!("{said}: {cause}")))
+        Self::new(causes.fold(error.to_string(), |message, cause| format!("{message}: {cause}")))
     }
 }

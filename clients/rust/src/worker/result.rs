@@ -15,7 +15,7 @@ pub(super) enum JobResult {
 }
 
 impl JobResult {
-    pub(super) fn of(value: &impl Serialize) -> Self {
+    pub(super) fn from_value(value: &impl Serialize) -> Self {
         match to_json(value) {
             Ok(json) if json.get().len() <= RESULT_BYTES_MAX => Self::Value(json),
             Ok(json) => Self::Omitted(format!(

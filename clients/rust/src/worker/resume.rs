@@ -27,7 +27,7 @@ pub(crate) enum ResumeEvent<'a> {
 }
 
 /// Notes that this task has read what a job has saved, if it runs the function of that job.
-pub(crate) fn note_read(work_id: &JobId) {
+pub(crate) fn record_read(work_id: &JobId) {
     _ = CURRENT_JOB
         .try_with(|job| job.claimed.has_made_calls.fetch_or(job.work_id == *work_id, Relaxed));
 }

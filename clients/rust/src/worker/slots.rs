@@ -185,7 +185,7 @@ where
                         *work,
                         self.is_ending.subscribe(),
                     );
-                    let ended = self.carry_out(&job, turn).await;
+                    let ended = self.execute(&job, turn).await;
                     job.save_deferred().await;
                     was_late = matches!(ended, Some(JobOutcome::NotBegun));
                     while report.join_next().await.is_some() {}
@@ -204,7 +204,7 @@ where
                 Ok(Some(Work::Lost(_)) | None) => {}
                 Err(_) if self.is_ending() => break Ok(()),
                 Err(error)
-                    if error.may_be_answered_yet()
+                    if error.may_still_get_response()
                         || (self.is_accepted.load(Ordering::Relaxed) && is_of_proxy(&error)) =>
                 {
                     tracing::warn!(%error, "can't claim jobs, trying again");
@@ -261,7 +261,7 @@ where
     }
 
     /// Runs the function for a job; `None` if there is nothing to report. The turn ends when a thread has come for the job.
-    async fn carry_out(
+    async fn execute(
         self: &Arc<Self>,
         job: &Claimed,
         turn: Option<OwnedMutexGuard<()>>,
@@ -313,7 +313,7 @@ where
             }
             Ok(ended) => Some(ended),
             Err(error) if error.is_panic() => {
-                Some(JobOutcome::Failed(Failure::of_panic(&*error.into_panic())))
+                Some(JobOutcome::Failed(Failure::from_panic(&*error.into_panic())))
             }
             // The worker or the program's runtime has shut down.
             Err(_) => Some(job.interrupted()),

@@ -158,15 +158,17 @@ async fn refuse_references(job: &Claimed) -> Result<(), Failure> {
         return Ok(());
     }
     let arguments: BTreeMap<String, Value> = job.read().unwrap_or_default();
-    let items = arguments
-        .values()
-        .flat_map(|it| it.as_array().map_or(std::slice::from_ref(it), Vec::as_slice));
-    let objects = items.filter_map(Value::as_object).filter(|it| it.len() == 1);
-    let mut ids: Vec<&str> = objects.filter_map(|it| it.get("$result")?.as_str()).collect();
+    let items = arguments.values().flat_map(|argument| {
+        argument.as_array().map_or(std::slice::from_ref(argument), Vec::as_slice)
+    });
+    let objects = items.filter_map(Value::as_object).filter(|object| object.len() == 1);
+    let mut ids: Vec<&str> = objects.filter_map(|object| object.get("$result")?.as_str()).collect();
     if !ids.is_empty() {
         match job.claimed.client.client().get(&job.work_id, Duration::ZERO).await {
             Ok(found) => {
-                ids.retain(|id| found.value.job.depends_on.iter().any(|it| it.as_str() == *id));
+                ids.retain(|id| {
+                    found.value.job.depends_on.iter().any(|job_id| job_id.as_str() == *id)
+                });
             }
             Err(ClientError::Api(error)) if error.code == Code::Forbidden => {}
             Err(_) => return Err(Failure::release(RELEASE_DELAY)),

@@ -67,12 +67,12 @@ fn try_open(
     if !directory.exists() {
         tracing::info!(directory = %directory.display(), "started an archive of finished jobs");
     }
-    let failed = |error| ArchiveError::of_io("cannot make it", &error);
+    let failed = |error| ArchiveError::from_io("cannot make it", &error);
     // The archive has payloads and results, and sled makes its files readable by all.
     DirBuilder::new().recursive(true).mode(0o700).create(directory).map_err(failed)?;
     remove_copy(directory);
     let opening = directory.join(OPENING);
-    note(&opening).map_err(failed)?;
+    mark_opening(&opening).map_err(failed)?;
     let opened = Store::open(directory, Arc::clone(unreadable))?;
     fs::remove_file(&opening).map_err(failed)?;
     Ok(opened)
@@ -81,7 +81,7 @@ fn try_open(
 /// Creates an empty store for a rewritten archive. It is inside the directory, which may be on a disk of its own.
 pub(super) fn open_copy(directory: &Path) -> Result<(Store, StoredJobTotals), ArchiveError> {
     let copy = directory.join(COPY);
-    remove(&copy).map_err(|error| ArchiveError::of_io("cannot remove an old copy", &error))?;
+    remove(&copy).map_err(|error| ArchiveError::from_io("cannot remove an old copy", &error))?;
     Store::open(&copy, Arc::default())
 }
 
@@ -109,7 +109,7 @@ pub(super) fn replace_with_copy(directory: &Path) -> io::Result<()> {
     }
 
     remove(&copy)?;
-    remove(&aside_of(directory))?;
+    remove(&damaged_path(directory))?;
     File::open(directory)?.sync_all()
 }
 
@@ -127,7 +127,7 @@ fn wait_until_closed(directory: &Path) -> io::Result<()> {
 }
 
 /// Adds a byte to `opening`, and syncs it to the disk before the opening begins.
-fn note(opening: &Path) -> io::Result<()> {
+fn mark_opening(opening: &Path) -> io::Result<()> {
     let mut file = OpenOptions::new().create(true).append(true).open(opening)?;
     file.write_all(b".")?;
     file.sync_all()
@@ -156,24 +156,24 @@ fn reason_not_to_open(directory: &Path) -> Option<String> {
 
 /// The size of the archive's files, and of those of a damaged archive that was set aside, bytes.
 pub(super) fn bytes(directory: &Path) -> u64 {
-    fn within(path: &Path) -> u64 {
+    fn directory_bytes(path: &Path) -> u64 {
         let entries = fs::read_dir(path).into_iter().flatten().flatten();
         let sizes = entries.filter_map(|entry| {
             let found = entry.metadata().ok()?;
             // sled's files have holes.
-            Some(if found.is_dir() { within(&entry.path()) } else { found.blocks() * 512 })
+            Some(if found.is_dir() { directory_bytes(&entry.path()) } else { found.blocks() * 512 })
         });
         sizes.sum()
     }
     // An archive on another disk takes nothing from the queue.
     let device = |path: &Path| fs::metadata(path).ok().map(|found| found.dev());
     let is_beside = |path: &&Path| device(path) == directory.parent().and_then(device);
-    [directory, &aside_of(directory)].into_iter().filter(is_beside).map(within).sum()
+    [directory, &damaged_path(directory)].into_iter().filter(is_beside).map(directory_bytes).sum()
 }
 
 /// Deletes these files.
 pub(super) fn delete(directory: &Path) {
-    for path in [directory, &aside_of(directory)] {
+    for path in [directory, &damaged_path(directory)] {
         if let Err(error) = remove(path) {
             tracing::warn!(path = %path.display(), %error, "cannot delete the archive");
         }
@@ -181,15 +181,15 @@ pub(super) fn delete(directory: &Path) {
 }
 
 /// Where a damaged archive is kept.
-pub(super) fn aside_of(directory: &Path) -> PathBuf {
+pub(super) fn damaged_path(directory: &Path) -> PathBuf {
     let mut name = directory.as_os_str().to_owned();
     name.push(".damaged");
     name.into()
 }
 
 fn set_aside(directory: &Path) -> Result<PathBuf, ArchiveError> {
-    let aside = aside_of(directory);
-    let failed = |error| ArchiveError::of_io("cannot set it aside", &error);
+    let aside = damaged_path(directory);
+    let failed = |error| ArchiveError::from_io("cannot set it aside", &error);
     remove(&aside).map_err(failed)?;
     match fs::rename(directory, &aside) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(failed(error)),

@@ -23,8 +23,8 @@ impl Archive for DisabledArchive {
         NoArchive.find(id)
     }
 
-    fn history(&self, wanted: &ArchiveQuery) -> Result<Vec<JobView>, ArchiveUnavailable> {
-        NoArchive.history(wanted)
+    fn history(&self, query: &ArchiveQuery) -> Result<Vec<JobView>, ArchiveUnavailable> {
+        NoArchive.history(query)
     }
 
     fn status(&self) -> ArchiveStatus {
@@ -33,7 +33,7 @@ impl Archive for DisabledArchive {
 
     /// The old files may have erased jobs, and only the operator knows whether the others are still wanted.
     fn compact(&self) -> Result<(), ArchiveUnavailable> {
-        let folders = [self.directory.clone(), directory::aside_of(&self.directory)];
+        let folders = [self.directory.clone(), directory::damaged_path(&self.directory)];
         let Some(folder) = folders.iter().find(|folder| folder.exists()) else { return Ok(()) };
         Err(ArchiveUnavailable(format!(
             "`archive_max_bytes` is 0, but {} may still have erased jobs; delete it",

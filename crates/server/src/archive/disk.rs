@@ -155,13 +155,13 @@ impl DiskArchive {
         ask: impl FnOnce(&Store) -> Result<T, ArchiveError>,
     ) -> Result<T, ArchiveUnavailable> {
         let store = self.shared.store()?;
-        let asked = ask(&store);
+        let result = ask(&store);
         // This may be the last reference, and dropping it then closes the files.
         let let_go = guarded(|| {
             drop(store);
             Ok(())
         });
-        asked.and_then(|response| let_go.map(|()| response)).map_err(|failure| {
+        result.and_then(|response| let_go.map(|()| response)).map_err(|failure| {
             self.shared.fail(&failure);
             ArchiveUnavailable(failure.to_string())
         })
@@ -187,8 +187,8 @@ impl Archive for DiskArchive {
         Ok(found.filter(|job| !self.shared.erased().contains(job.number)))
     }
 
-    fn history(&self, wanted: &ArchiveQuery) -> Result<Vec<JobView>, ArchiveUnavailable> {
-        self.read(|store| store.history(wanted, &self.shared.erased()))
+    fn history(&self, query: &ArchiveQuery) -> Result<Vec<JobView>, ArchiveUnavailable> {
+        self.read(|store| store.history(query, &self.shared.erased()))
     }
 
     fn search(&self, search: &ArchiveSearch) -> Result<ArchivePage<JobView>, ArchiveUnavailable> {

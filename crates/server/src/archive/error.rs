@@ -18,7 +18,7 @@ pub(super) enum ArchiveError {
 
 impl ArchiveError {
     /// Classifies an error of the file system.
-    pub(super) fn of_io(action: &str, error: &io::Error) -> Self {
+    pub(super) fn from_io(action: &str, error: &io::Error) -> Self {
         let text = format!("{action}: {error}");
         match error.kind() {
             // sled says `Other` when another process has the files open.
@@ -31,9 +31,9 @@ impl ArchiveError {
         }
     }
 
-    fn of_sled(error: &sled::Error) -> Self {
+    fn from_sled(error: &sled::Error) -> Self {
         match error {
-            sled::Error::Io(error) => Self::of_io("input or output failed", error),
+            sled::Error::Io(error) => Self::from_io("input or output failed", error),
             other => Self::Damaged(other.to_string()),
         }
     }
@@ -43,7 +43,7 @@ impl ArchiveError {
 /// operation left behind is used again.
 pub(super) fn guarded<T>(run: impl FnOnce() -> sled::Result<T>) -> Result<T, ArchiveError> {
     match catch_unwind(AssertUnwindSafe(run)) {
-        Ok(done) => done.map_err(|error| ArchiveError::of_sled(&error)),
+        Ok(done) => done.map_err(|error| ArchiveError::from_sled(&error)),
         Err(panic) => {
             let text = panic.downcast_ref::<String>().map(String::as_str);
             let text = text.or_else(|| panic.downcast_ref::<&str>().copied());

@@ -93,7 +93,7 @@ pub(super) fn encode(mut job: JobView) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(job.payload.bytes.len() + 512);
     let share = job.conditions.share.take();
     let source = job.dead_letter_of.take();
-    let record = JobRecord::of(job);
+    let record = JobRecord::from_job(job);
     let body = match (share, source) {
         (None, None) => layout().serialize_into(&mut bytes, &(FORMAT, record)),
         (None, Some(source)) => {
@@ -133,7 +133,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<JobView, RecordError> {
 
 impl JobRecord {
     /// Leaves out the lease and the time to run, which a finished job doesn't need.
-    fn of(job: JobView) -> Self {
+    fn from_job(job: JobView) -> Self {
         Self {
             number: job.number,
             id: job.id,
@@ -147,7 +147,7 @@ impl JobRecord {
             max_attempts: job.max_attempts,
             attempts_used: job.attempts_used,
             attempts_lost: job.attempts_lost,
-            attempts: job.attempts.into_iter().map(AttemptRecord::of).collect(),
+            attempts: job.attempts.into_iter().map(AttemptRecord::from_attempt).collect(),
             depends_on: job.depends_on,
             group: job.group,
             result: job.result,
@@ -192,7 +192,7 @@ impl JobRecord {
 }
 
 impl AttemptRecord {
-    fn of(attempt: AttemptView) -> Self {
+    fn from_attempt(attempt: AttemptView) -> Self {
         let AttemptView { attempt, token, worker, claimed_at, ended_at, end, error } = attempt;
         Self { number: attempt, token, worker, claimed_at, ended_at, end, error }
     }

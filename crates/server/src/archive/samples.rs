@@ -33,18 +33,18 @@ impl QueueFixture {
 
     /// Adds a job with this id and lets it end in the state `how`. Returns the job when it has left
     /// the queue's state.
-    pub(super) fn depart(&mut self, id: &str, how: JobState, payload_bytes: usize) -> Arc<Job> {
+    pub(super) fn depart(&mut self, id: &str, state: JobState, payload_bytes: usize) -> Arc<Job> {
         let job = NewJob { id: id_of(id), ..new_job(payload_bytes) };
         self.apply(vec![Command::Add(Add { jobs: vec![job] })]);
         let mut departed = Vec::new();
-        if how == JobState::Cancelled {
+        if state == JobState::Cancelled {
             self.apply(vec![Command::Cancel(Cancel { job: id_of(id) })]);
         } else {
-            let holding = self.claim(id);
-            departed = self.apply(vec![ending(how, holding)]).departed.0;
+            let lease = self.claim(id);
+            departed = self.apply(vec![ending(state, lease)]).removed_jobs.0;
         }
         for _ in 0..3 {
-            departed.extend(self.apply(Vec::new()).departed.0);
+            departed.extend(self.apply(Vec::new()).removed_jobs.0);
         }
         assert_eq!(departed.len(), 1, "one job departed");
         departed.remove(0)
@@ -70,14 +70,14 @@ impl QueueFixture {
     }
 }
 
-fn ending(how: JobState, holding: LeaseRef) -> Command {
-    match how {
+fn ending(state: JobState, lease: LeaseRef) -> Command {
+    match state {
         JobState::Completed => Command::Complete(Complete {
-            holding,
+            lease,
             result: Some(Bytes::from_static(b"{\"score\":7}")),
-            then: Vec::new(),
+            follow_ups: Vec::new(),
         }),
-        _ => Command::Fail(Fail { holding, error: Some("boom".into()), retry: Retry::Never }),
+        _ => Command::Fail(Fail { lease, error: Some("boom".into()), retry: Retry::Never }),
     }
 }
 
@@ -93,9 +93,9 @@ pub(super) fn departed(count: usize) -> Vec<Arc<Job>> {
 
 /// This many cancelled jobs, each with a payload of `payload_bytes`.
 pub(super) fn departed_with(count: usize, payload_bytes: usize) -> Vec<Arc<Job>> {
-    let mut bench = QueueFixture::new();
+    let mut fixture = QueueFixture::new();
     let depart =
-        |number| bench.depart(&format!("job-{number}"), JobState::Cancelled, payload_bytes);
+        |number| fixture.depart(&format!("job-{number}"), JobState::Cancelled, payload_bytes);
     (0..count).map(depart).collect()
 }
 

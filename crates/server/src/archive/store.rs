@@ -259,30 +259,32 @@ impl Store {
     /// The jobs that match the query, starting with the job that left the state last.
     pub(super) fn history(
         &self,
-        wanted: &ArchiveQuery,
+        query: &ArchiveQuery,
         erased: &ErasedJobs,
     ) -> Result<Vec<JobView>, ArchiveError> {
-        let states: Vec<u8> = wanted.states.iter().map(|state| state_tag(*state)).collect();
+        let states: Vec<u8> = query.states.iter().map(|state| state_tag(*state)).collect();
         let is_wanted = |job: &ListedJob<'_>| {
-            let seen = wanted.except.get(&number_in(job.key));
+            let seen = query.except.get(&number_in(job.key));
             (states.is_empty() || states.contains(&job.entry.state))
                 && !erased.contains(number_in(job.key))
                 && seen.is_none_or(|id| id.as_str().as_bytes() != job.entry.id)
         };
-        let is_visible = |job: &JobView| wanted.reach.as_ref().is_none_or(|it| it.has(&job.queue));
+        let is_visible = |job: &JobView| {
+            query.restriction.as_ref().is_none_or(|restriction| restriction.has(&job.queue))
+        };
         guarded(|| {
             let (mut jobs, mut bytes, mut scanned) = (Vec::new(), 0, 0);
             for entry in self.order.iter().rev() {
                 let (key, heading) = entry?;
-                if jobs.len() >= wanted.limit || scanned >= SCAN_MAX {
+                if jobs.len() >= query.limit || scanned >= SCAN_MAX {
                     break;
                 }
                 let listed: Vec<_> = blocks::jobs_in(&key, &heading).collect();
                 scanned += listed.len();
                 let mut record = Vec::new();
                 for job in listed.into_iter().rev().filter(is_wanted) {
-                    let is_too_large = bytes + job.entry.record_bytes > wanted.bytes_max;
-                    if jobs.len() >= wanted.limit || is_too_large && !jobs.is_empty() {
+                    let is_too_large = bytes + job.entry.record_bytes > query.bytes_max;
+                    if jobs.len() >= query.limit || is_too_large && !jobs.is_empty() {
                         return Ok(jobs);
                     }
                     if record.is_empty() {

@@ -99,8 +99,9 @@ impl WriteQueue {
     pub(super) fn wait_until_finished(&self, timeout: Duration) -> bool {
         let waiting = self.lock();
         let offered = waiting.taken + waiting.jobs.len();
-        let waited =
-            self.progressed.wait_timeout_while(waiting, timeout, |it| it.finished < offered);
+        let waited = self
+            .progressed
+            .wait_timeout_while(waiting, timeout, |queue_state| queue_state.finished < offered);
         !waited.expect(UNPOISONED).1.timed_out()
     }
 

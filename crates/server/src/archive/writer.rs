@@ -50,7 +50,8 @@ pub(super) fn run(shared: &Shared) {
             Ok(StopReason::Rewritten(reply)) => {
                 shared.close();
                 let replaced = directory::replace_with_copy(directory);
-                let result = replaced.map_err(|it| ArchiveError::of_io("cannot replace it", &it));
+                let result =
+                    replaced.map_err(|error| ArchiveError::from_io("cannot replace it", &error));
                 compacted = Some((reply, result));
             }
             Ok(StopReason::Closed) => {

@@ -134,7 +134,8 @@ async fn compact_files(
 
 /// Compacts the log, the snapshot and the files of payloads.
 async fn compact_replica(replica: &Replica<Machine>) -> CompactionResult {
-    let (payloads, rev) = replica.look(|machine| (Arc::clone(machine.payloads()), machine.rev()));
+    let (payloads, rev) =
+        replica.read_machine(|machine| (Arc::clone(machine.payloads()), machine.rev()));
     let begun = payloads.on_thread(move |store| store.begin_erasure(rev)).await;
     let compacted = replica.compact(REPLICA_TIMEOUT).await;
 

@@ -35,7 +35,7 @@ fn sent_again<T: Debug + PartialEq>(
 /// snapshot.
 pub fn entries(bytes: &[u8]) {
     let (mut state, mut payloads, mut rest) = (State::default(), BTreeMap::new(), bytes);
-    let newest = vec![Command::Switch(Version(VERSION))];
+    let newest = vec![Command::SwitchVersion(Version(VERSION))];
     state.apply(Entry { stamp: Stamp::default(), commands: newest });
     while let Some((length, more)) = rest.split_first_chunk() {
         let length = usize::from(u16::from_le_bytes(*length)).min(more.len());
@@ -43,14 +43,14 @@ pub fn entries(bytes: &[u8]) {
         rest = more;
         let Ok(entry) = codec::decode_entry(entry) else { continue };
         // A leader proposes only versions that all nodes know.
-        let is_known = |command: &Command| !matches!(command, Command::Switch(version) if version.check().is_err());
+        let is_known = |command: &Command| !matches!(command, Command::SwitchVersion(version) if version.check().is_err());
         if !entry.commands.iter().all(is_known) {
             continue;
         }
         payloads.extend(state.apply(entry).to_store.0);
         assert_eq!(invariants::check(&state), Ok(()));
     }
-    comes_back(&state, &payloads);
+    assert_round_trip(&state, &payloads);
 }
 
 /// Reads a snapshot of the queue. A state that is accepted must come back from its own snapshot.
@@ -58,10 +58,10 @@ pub fn snapshots(bytes: &[u8]) {
     let Ok((state, _)) = snapshot::read(&mut &*bytes, None) else { return };
     let mut source = bytes;
     let payloads = snapshot::payloads(&mut source).expect("it was read before");
-    comes_back(&state, &payloads.map_while(Result::ok).collect());
+    assert_round_trip(&state, &payloads.map_while(Result::ok).collect());
 }
 
-fn comes_back(state: &State, payloads: &BTreeMap<Rev, Bytes>) {
+fn assert_round_trip(state: &State, payloads: &BTreeMap<Rev, Bytes>) {
     let mut bytes = Vec::new();
     let mut bytes_of = |stored: &StoredPayload| {
         payloads.get(&stored.rev).cloned().ok_or_else(|| ErrorKind::NotFound.into())

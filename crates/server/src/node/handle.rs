@@ -44,7 +44,7 @@ const POLLERS_WITHIN_STALE: Duration = Duration::from_millis(200);
 /// it to the leader. Without a leader the call waits, at most for its `hold`.
 #[derive(Debug, Clone)]
 pub struct Handle {
-    life: Arc<ShutdownGuard>,
+    shutdown_guard: Arc<ShutdownGuard>,
     /// The caller for whom this handle's waiting claims count.
     caller: CallerId,
 }
@@ -54,14 +54,14 @@ pub struct Handle {
 struct ShutdownGuard {
     node: Arc<Node>,
     /// The times of the node's problems. They aren't a part of the node, because finding problems takes the whole node.
-    onsets: Arc<ProblemStartTimes>,
+    start_times: Arc<ProblemStartTimes>,
 }
 
 impl Drop for ShutdownGuard {
     fn drop(&mut self) {
         if self.node.shared.lifecycle.phase() != Phase::Stopped {
             let node = Arc::clone(&self.node);
-            self.node.shared.lifecycle.spawn(async move { stop::shut(&node).await });
+            self.node.shared.lifecycle.spawn(async move { stop::stop_immediately(&node).await });
         }
     }
 }
@@ -87,20 +87,25 @@ pub struct ValueAtRevision<T> {
 
 impl Handle {
     pub(super) fn new(node: Arc<Node>) -> Self {
-        let onsets = Arc::new(ProblemStartTimes::default());
-        node.shared.lifecycle.spawn_until_stopped(Arc::clone(&onsets).watch(Arc::downgrade(&node)));
-        Self { life: Arc::new(ShutdownGuard { node, onsets }), caller: CallerId::ANONYMOUS }
+        let start_times = Arc::new(ProblemStartTimes::default());
+        node.shared
+            .lifecycle
+            .spawn_until_stopped(Arc::clone(&start_times).watch(Arc::downgrade(&node)));
+        Self {
+            shutdown_guard: Arc::new(ShutdownGuard { node, start_times }),
+            caller: CallerId::ANONYMOUS,
+        }
     }
 
     pub(super) fn node(&self) -> &Arc<Node> {
-        &self.life.node
+        &self.shutdown_guard.node
     }
 
     pub(super) fn shared(&self) -> &Shared {
         &self.node().shared
     }
 
-    pub(super) fn must_run(&self) -> Result<(), Unavailable> {
+    pub(super) fn require_running(&self) -> Result<(), Unavailable> {
         let is_open = self.shared().lifecycle.phase() < Phase::Stopping;
         is_open.then_some(()).ok_or(Unavailable::NotApplied(NotAppliedReason::ShuttingDown))
     }
@@ -113,9 +118,9 @@ impl Handle {
         commands: Vec<Command>,
         hold: Duration,
     ) -> Result<Vec<Outcome>, Unavailable> {
-        self.must_run()?;
-        self.node().sessions.note_holders(&commands);
-        self.node().suspect_workers.note_holders(&commands);
+        self.require_running()?;
+        self.node().sessions.record_holders(&commands);
+        self.node().suspect_workers.record_holders(&commands);
         let submitted = self.node().requests.submit(&commands, Instant::now() + hold).await;
         let Err(
             refusal @ Unavailable::NotApplied(
@@ -157,16 +162,16 @@ impl Handle {
         wait: Duration,
         hold: Duration,
     ) -> Result<Outcome, Unavailable> {
-        let (mut asked, wait_until) = (claim.into(), Instant::now() + wait);
+        let (mut claim, wait_until) = (claim.into(), Instant::now() + wait);
         loop {
-            let mut outcome = self.claim_as(asked.clone(), wait_until, hold, false).await?;
+            let mut outcome = self.claim_as(claim.clone(), wait_until, hold, false).await?;
             // An earlier attempt of this node was granted these jobs and gave them back, and a later attempt learned
             // so. So this request id is used up.
             if !drop_lost(&mut outcome) || Instant::now() >= claimed_by(wait_until, hold) {
                 return Ok(outcome);
             }
             let fresh_id = RequestId::parse(&self.fresh_id()).expect("a fresh id is a name");
-            asked.with.claim.request_id = fresh_id;
+            claim.with.claim.request_id = fresh_id;
         }
     }
 
@@ -192,15 +197,15 @@ impl Handle {
         hold: Duration,
         is_named: bool,
     ) -> Result<(Vec<Outcome>, Vec<ClaimedJob>, Rev), Unavailable> {
-        self.must_run()?;
-        let (node, asked) = (self.node(), claim.into());
-        node.sessions.note_holders(&ends);
-        node.suspect_workers.note_holders(&ends);
-        node.sessions.note_claim(&asked.with.claim);
-        node.suspect_workers.note(&asked.with.claim.worker);
+        self.require_running()?;
+        let (node, claim) = (self.node(), claim.into());
+        node.sessions.record_holders(&ends);
+        node.suspect_workers.record_holders(&ends);
+        node.sessions.record_claim(&claim.with.claim);
+        node.suspect_workers.record(&claim.with.claim.worker);
         let deadline = Instant::now() + hold;
         let (ended, mut claimed, rev) =
-            node.claims.end_and_claim(ends, asked, deadline, is_named).await?;
+            node.claims.end_and_claim(ends, claim, deadline, is_named).await?;
         if !is_named {
             // An earlier attempt of this node was granted these jobs and gave them back.
             claimed.retain(|job| matches!(job, ClaimedJob::Granted(_)));
@@ -210,15 +215,15 @@ impl Handle {
 
     async fn claim_as(
         &self,
-        asked: RankedClaim,
+        claim: RankedClaim,
         wait_until: Instant,
         hold: Duration,
         may_come_again: bool,
     ) -> Result<Outcome, Unavailable> {
-        self.must_run()?;
-        self.node().sessions.note_claim(&asked.with.claim);
-        self.node().suspect_workers.note(&asked.with.claim.worker);
-        self.node().claims.claim(asked, self.caller, wait_until, hold, may_come_again).await
+        self.require_running()?;
+        self.node().sessions.record_claim(&claim.with.claim);
+        self.node().suspect_workers.record(&claim.with.claim.worker);
+        self.node().claims.claim(claim, self.caller, wait_until, hold, may_come_again).await
     }
 
     /// Reads the state. `view` runs under the state's lock, so keep it short.
@@ -238,12 +243,12 @@ impl Handle {
         hold: Duration,
         view: impl FnOnce(&Machine) -> T + Send,
     ) -> Result<ValueAtRevision<T>, Unavailable> {
-        self.must_run()?;
+        self.require_running()?;
         let (requests, routing) = (&self.node().requests, &self.node().routing);
         let mut view = Some(view);
         let mut look = || {
-            self.shared().replica.look(|machine| {
-                let state = machine.whole()?;
+            self.shared().replica.read_machine(|machine| {
+                let state = machine.loaded_state()?;
                 Some(ValueAtRevision { value: view.take()?(machine), rev: state.rev() })
             })
         };
@@ -262,13 +267,13 @@ impl Handle {
             }
             let route = routing.route_by(deadline).await;
             if Instant::now() >= deadline || route.is_none() {
-                return Err(requests.give_up(RetryState::default()));
+                return Err(requests.timeout_error(RetryState::default()));
             }
             backoff.pause(routing, &route.unwrap_or(Route::Nowhere)).await;
         }
     }
 
-    /// Waits until a job has ended or is gone, `wait` has passed, or this node ends all waits ([`Handle::lets_wait`]).
+    /// Waits until a job has ended or is gone, `wait` has passed, or this node ends all waits ([`Handle::allows_long_polls`]).
     /// The caller then reads the job. Takes one of the slots for waiting calls.
     pub async fn ended(&self, job: &JobId, wait: Duration) -> Result<(), Unavailable> {
         let watchers = self.shared().observers.job_ends();
@@ -284,8 +289,10 @@ impl Handle {
         has_changed: impl Fn(&State) -> bool,
     ) -> Result<(), Unavailable> {
         let watchers = self.shared().observers.job_changes();
-        self.watch_job(watchers, job, wait, |machine| machine.whole().is_some_and(&has_changed))
-            .await
+        self.watch_job(watchers, job, wait, |machine| {
+            machine.loaded_state().is_some_and(&has_changed)
+        })
+        .await
     }
 
     async fn watch_job(
@@ -295,11 +302,11 @@ impl Handle {
         wait: Duration,
         is_over: impl Fn(&Machine) -> bool,
     ) -> Result<(), Unavailable> {
-        self.must_run()?;
+        self.require_running()?;
         let (shared, wait_until) = (self.shared(), Instant::now() + wait);
         let slots = self.node().requests.admission().limits().ended;
         let watch = watchers.watch(job, slots).map_err(Unavailable::NotApplied)?;
-        while !shared.replica.look(&is_over) {
+        while !shared.replica.read_machine(&is_over) {
             tokio::select! {
                 biased;
                 () = shared.lifecycle.reached(Phase::Draining) => return Ok(()),
@@ -322,7 +329,9 @@ impl Handle {
     /// job at once through a follower.
     pub async fn pollers_everywhere(&self, consistency: Consistency) -> Vec<PollingWorker> {
         let mut voters = self.shared().peers.voters();
-        voters.retain(|voter| self.node().health.of(voter.id).is_none_or(|it| !it.is_silent()));
+        voters.retain(|voter| {
+            self.node().health.get(voter.id).is_none_or(|record| !record.is_silent())
+        });
         let timeout = match consistency {
             Consistency::Linearizable => POLLERS_WITHIN,
             Consistency::Stale => POLLERS_WITHIN_STALE,
@@ -332,8 +341,9 @@ impl Handle {
 
     async fn pollers_with(&self, peers: Vec<raft::Peer>, timeout: Duration) -> Vec<PollingWorker> {
         let mut pollers = self.pollers_here();
-        let mut asked = self.shared().peers.ask_each(peers, &Request::Pollers.encode(), timeout);
-        while let Some(answered) = asked.join_next().await {
+        let mut requests =
+            self.shared().peers.request_from_each(peers, &Request::Pollers.encode(), timeout);
+        while let Some(answered) = requests.join_next().await {
             if let Ok((_, Ok(Response::Pollers(theirs)))) = answered {
                 pollers.extend(theirs);
             }
@@ -401,7 +411,7 @@ impl Handle {
 
     /// The revision that this replica has applied. Cheaper than [`Handle::status`].
     pub fn rev(&self) -> Rev {
-        self.shared().replica.look(Machine::rev)
+        self.shared().replica.read_machine(Machine::rev)
     }
 
     /// This node's member in gossip; `None` if the node doesn't gossip.
@@ -432,7 +442,7 @@ impl Handle {
     /// Reads Raft's status, and the last applied index with the queue's hash chain there. That index may be ahead of
     /// the status. Cheap enough for a thousand calls each second (simulation).
     pub fn inspect<T>(&self, view: impl FnOnce(&raft::Status, (raft::LogIndex, u128)) -> T) -> T {
-        let hash = self.shared().replica.look_at_index(Machine::hash);
+        let hash = self.shared().replica.read_machine_with_index(Machine::hash);
         view(&self.shared().replica.status_now(), hash)
     }
 

@@ -122,14 +122,16 @@ impl JobLogs {
         });
         // Weak, because the store's thread ends only when the store is dropped.
         let this = Arc::downgrade(&logs);
-        logs.store.evict_last(move |header| this.upgrade().is_some_and(|it| it.is_needed(header)));
+        logs.store.evict_last(move |header| {
+            this.upgrade().is_some_and(|job_logs| job_logs.is_needed(header))
+        });
         logs.store.follow_erased(shared.observers.erased_changes());
         logs.store.start();
         logs
     }
 
     fn is_needed(&self, header: &LogHeader) -> bool {
-        let (job, is_behind) = self.shared.replica.look(|machine| {
+        let (job, is_behind) = self.shared.replica.read_machine(|machine| {
             let state = machine.state();
             (state.attempt_origin(&header.job, header.token), state.rev().0 < header.token.0)
         });
@@ -210,20 +212,23 @@ impl JobLogs {
     async fn copy(&self, writes: Vec<LogWrite>, report: &mpsc::Sender<Vec<bool>>) {
         let (me, mut voters) = self.shared.peers.me_and_voters();
         voters.retain(|voter| voter.id != me);
-        let is_silent = |voter: &Peer| self.health.of(voter.id).is_some_and(|it| it.is_silent());
+        let is_silent =
+            |voter: &Peer| self.health.get(voter.id).is_some_and(|record| record.is_silent());
         let partner = self.partner.load(Relaxed);
-        voters.sort_by_cached_key(|it| (is_silent(it), it.id != partner, it.id.wrapping_sub(me)));
-        let wanted = if self.store.is_off() { 2 } else { 1 };
+        voters.sort_by_cached_key(|peer| {
+            (is_silent(peer), peer.id != partner, peer.id.wrapping_sub(me))
+        });
+        let needed = if self.store.is_off() { 2 } else { 1 };
         let mut copies = vec![0_usize; writes.len()];
-        for voter in voters.iter().take(wanted + SPARE_VOTERS) {
+        for voter in voters.iter().take(needed + SPARE_VOTERS) {
             let missing: Vec<usize> =
-                (0..writes.len()).filter(|index| copies[*index] < wanted).collect();
+                (0..writes.len()).filter(|index| copies[*index] < needed).collect();
             let rest = missing.iter().map(|index| writes[*index].clone()).collect();
             for (index, stored) in missing.iter().zip(self.write_at(Some(voter), rest).await) {
                 copies[*index] += usize::from(stored);
             }
             drop(report.try_send(copies.iter().map(|copies| *copies > 0).collect()));
-            if copies.iter().all(|copies| *copies == wanted) {
+            if copies.iter().all(|copies| *copies == needed) {
                 self.partner.store(voter.id, Relaxed);
                 break;
             }
@@ -248,7 +253,8 @@ impl JobLogs {
             return None;
         };
         let mut is_stored = is_stored.into_iter();
-        let is_stored = admissions.iter().map(|it| it.is_ok() && is_stored.next() == Some(true));
+        let is_stored =
+            admissions.iter().map(|entry| entry.is_ok() && is_stored.next() == Some(true));
         Some(LogResponse::Written(is_stored.collect()))
     }
 
@@ -279,8 +285,8 @@ impl JobLogs {
         for (holder, logs) in &copies.holders {
             let mut parts = Vec::new();
             for StoredLog { header, ranges, .. } in logs {
-                let wanted = missing.get(&header.token).map_or(&[][..], Vec::as_slice);
-                let [found, _] = merge::split(wanted, ranges);
+                let needed = missing.get(&header.token).map_or(&[][..], Vec::as_slice);
+                let [found, _] = merge::split(needed, ranges);
                 parts.extend(found.into_iter().map(|range| (header.token, range)));
             }
             if parts.is_empty() {
@@ -296,8 +302,8 @@ impl JobLogs {
             for fragment in &read {
                 let range =
                     fragment.offset..fragment.offset.saturating_add(fragment.bytes.len() as u64);
-                let wanted = missing.entry(fragment.token).or_default();
-                [_, *wanted] = merge::split(wanted, &[range]);
+                let needed = missing.entry(fragment.token).or_default();
+                [_, *needed] = merge::split(needed, &[range]);
             }
             fragments.extend(read);
         }
@@ -373,7 +379,8 @@ impl JobLogs {
         within: Duration,
     ) -> Option<LogResponse> {
         let Some(peer) = peer else { return timeout(within, self.store.call(request)).await.ok()? };
-        match self.shared.peers.ask(peer, Request::JobLogs(request).encode(), within).await {
+        match self.shared.peers.send_request(peer, Request::JobLogs(request).encode(), within).await
+        {
             Ok(Response::JobLogs(response)) => Some(response),
             _ => None,
         }

@@ -88,7 +88,7 @@ struct Budget {
     is_needed: OnceLock<IsNeeded>,
     erased: OnceLock<watch::Receiver<ErasedJobs>>,
     /// How many callers have asked to delete the output of erased jobs now, and for how many of them that is done.
-    removals_asked: AtomicU64,
+    removals_requested: AtomicU64,
     removals_done: watch::Sender<u64>,
 }
 
@@ -154,9 +154,9 @@ impl LogStore {
         if self.is_empty() && self.is_off() {
             return;
         }
-        let asked = self.budget.removals_asked.fetch_add(1, Release) + 1;
+        let requested = self.budget.removals_requested.fetch_add(1, Release) + 1;
         drop(self.requests.try_send(None));
-        drop(self.budget.removals_done.subscribe().wait_for(|done| *done >= asked).await);
+        drop(self.budget.removals_done.subscribe().wait_for(|done| *done >= requested).await);
     }
 
     /// The space that the files take, bytes. Does no IO.
@@ -226,7 +226,8 @@ impl fmt::Debug for Budget {
 
 /// Handles requests and evicts, until the store is dropped.
 fn run(mut files: LogFiles, requests: &Receiver<Option<QueuedRequest>>, budget: &Budget) {
-    let is_needed = |header: &LogHeader| budget.is_needed.get().is_some_and(|it| it(header));
+    let is_needed =
+        |header: &LogHeader| budget.is_needed.get().is_some_and(|function| function(header));
     let (at_start, mut checked_at) = (files.usage(), Instant::now());
     let mut eraser = Eraser::default();
     loop {
@@ -242,7 +243,7 @@ fn run(mut files: LogFiles, requests: &Receiver<Option<QueuedRequest>>, budget: 
         budget.is_counted.store(true, Release);
         match requests.recv_timeout(if has_more { Duration::ZERO } else { CHECK_INTERVAL }) {
             Ok(Some(QueuedRequest { request, reply, _permit })) => {
-                eraser.note(&request);
+                eraser.record(&request);
                 let is_read = matches!(request, LogRequest::List(_) | LogRequest::Read(..));
                 if !(is_read && reply.is_closed())
                     && let Some(response) = files.respond(request, budget.limit(at_start))

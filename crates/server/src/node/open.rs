@@ -92,7 +92,7 @@ impl Node {
         let inbox = Arc::new(Inbox::default());
         let raft_threads = DedicatedRuntime::start(raft_runtime, "raft", RAFT_THREADS)?;
         let member = options.gossip.as_ref().map(|gossip| gossip.member(&options.raft));
-        let folder = PayloadFolder::of(Arc::clone(&stands_on.disk), &options.raft);
+        let folder = PayloadFolder::build(Arc::clone(&stands_on.disk), &options.raft);
         let machine = Machine::new(Arc::clone(&observers), PayloadStore::new(Arc::clone(&folder)));
         let replica = Replica::open(options.raft, stands_on, machine, Arc::clone(&inbox) as _);
         let replica = recover(raft_threads.run(replica), &disk, &folder).await?;
@@ -120,7 +120,7 @@ impl Node {
         let gossip_watch = |gossip| Arc::new(GossipMonitor::new(Arc::clone(&health), gossip));
         let node = Arc::new(Self {
             gossip_watch: gossip.clone().map(gossip_watch),
-            archive: ArchiveReads::of(archive),
+            archive: ArchiveReads::from_archive(archive),
             logs: JobLogs::start(&shared, &health, logs),
             compactor: Arc::default(),
             backups,
@@ -178,7 +178,7 @@ async fn recover(
         }
         replica = disk.watch_while(opening) => replica,
     }?;
-    replica.look(|machine| Arc::clone(machine.payloads())).clear_folder();
+    replica.read_machine(|machine| Arc::clone(machine.payloads())).clear_folder();
     Ok(replica)
 }
 
@@ -187,12 +187,12 @@ fn start(node: &Node, folder: Arc<PayloadFolder>) {
     let Node { shared, gossip, routing, leader_changes, health, requests, events, .. } = node;
     let life = &shared.lifecycle;
     let leaders = leader_changes.settled();
-    let leaders = events::follow(leaders, events::of_leader, Arc::clone(events), shared.clone());
+    let leaders = events::follow(leaders, events::leader_event, Arc::clone(events), shared.clone());
     life.spawn_until_stopped(leaders);
     if let Some(gossip) = gossip {
         let members = gossip.changes();
         let members =
-            events::follow(members, events::of_member, Arc::clone(events), shared.clone());
+            events::follow(members, events::member_event, Arc::clone(events), shared.clone());
         life.spawn_until_stopped(members);
         let (suspects, sessions) = (Arc::clone(&node.suspect_workers), Arc::clone(&node.sessions));
         life.spawn_until_stopped(suspects.check_suspected(gossip.clone(), sessions));

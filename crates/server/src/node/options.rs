@@ -56,9 +56,9 @@ pub struct Environment {
 
 impl Environment {
     /// The environment of this machine, with a random seed.
-    pub fn of_machine() -> Self {
+    pub fn system() -> Self {
         // A replica's id is derived from the seed, and must never equal the id of another replica.
-        let MemberEnvironment { datagrams, clock, seed, .. } = MemberEnvironment::of_machine();
+        let MemberEnvironment { datagrams, clock, seed, .. } = MemberEnvironment::system();
         let (disk, net) = (Arc::new(raft::disk::OsDisk), Arc::new(raft::OsNet));
         Self {
             raft: raft::Environment { disk, net, seed },

@@ -10,7 +10,7 @@ use super::{
     CallerId,
     claim::ResponseByteBudget,
     components::Node,
-    leases::Hearing,
+    leases::LivenessAndLoad,
     local_state::ArchivePage,
     peers::{
         AttemptError, CommandBatch, ForwardedClaimWithCapacity, QuorumContact, Request,
@@ -42,17 +42,17 @@ async fn respond(node: &Node, from: PeerId, request: Request, remaining: Duratio
             on_claim(node, from, CallerId::ANONYMOUS, ForwardedClaimWithCapacity::plain(claim))
                 .await
         }
-        Request::ClaimWith(claim) => on_claim(node, from, CallerId::ANONYMOUS, claim).await,
-        Request::ClaimOf(caller, claim) => on_claim(node, from, caller, claim).await,
-        Request::Settle(settlement) => node.claims.sent().on_settle(settlement),
-        Request::Forget(withdrawal) => node.claims.received().on_forget(from, withdrawal),
+        Request::ClaimWithCapacity(claim) => on_claim(node, from, CallerId::ANONYMOUS, claim).await,
+        Request::ClaimOfCaller(caller, claim) => on_claim(node, from, caller, claim).await,
+        Request::ClaimResult(settlement) => node.claims.sent().on_settle(settlement),
+        Request::CancelClaim(withdrawal) => node.claims.received().on_forget(from, withdrawal),
         Request::Ping => node.claims.received().on_ping(from),
         Request::ReadIndex => {
             Response::ReadIndex(node.requests.reads().index_for_peer(remaining).await)
         }
         Request::Resigning { term } => {
-            node.leader_changes.note_resignation(term);
-            Response::Noted
+            node.leader_changes.record_resignation(term);
+            Response::Acknowledged
         }
         Request::Cause { term } => Response::Cause(node.leader_changes.cause_of(term)),
         Request::WorkerDown { worker, session } => {
@@ -62,8 +62,10 @@ async fn respond(node: &Node, from: PeerId, request: Request, remaining: Duratio
             let wait = Duration::from_millis(wait_ms).min(remaining);
             Response::VotersChanged(node.voter_changes.make(change, wait).await)
         }
-        Request::HandOver { to } => Response::HandedOver(node.hand_over.to_voter(&to).await),
-        Request::Room => Response::Room(node.health.own(), node.health.own_space()),
+        Request::TransferLeadership { to } => {
+            Response::LeadershipTransferred(node.hand_over.to_voter(&to).await)
+        }
+        Request::Resources => Response::Resources(node.health.own(), node.health.own_space()),
         Request::Payload(payload) => Response::Payload(node.payloads.copy(payload).await),
         Request::Readiness(readiness) => {
             Response::Readiness(node.upgrade.on_readiness(from, readiness))
@@ -71,21 +73,21 @@ async fn respond(node: &Node, from: PeerId, request: Request, remaining: Duratio
         Request::Pollers => Response::Pollers(node.claims.workers().pollers()),
         Request::ListenFor { workers } => {
             node.suspect_workers.listen_for(&workers);
-            Response::Noted
+            Response::Acknowledged
         }
-        Request::HearingAndLoad { workers } => {
-            match node.suspect_workers.hearing_of(&workers).await {
-                Hearing { report, is_unsure: true } => Response::BusyHearing(report),
-                Hearing { report, .. } => Response::Hearing(report),
+        Request::LivenessAndLoad { workers } => {
+            match node.suspect_workers.liveness_and_load_of(&workers).await {
+                LivenessAndLoad { report, is_unsure: true } => Response::BusyLiveness(report),
+                LivenessAndLoad { report, .. } => Response::Liveness(report),
             }
         }
         Request::SlowDisk { sync_ms } => {
-            node.health.note_slow_disk(from, sync_ms);
-            Response::Noted
+            node.health.record_slow_disk(from, sync_ms);
+            Response::Acknowledged
         }
-        Request::MemoryLack(lack) => {
-            node.health.note_memory_lack(from, lack);
-            Response::Noted
+        Request::LowMemory(lack) => {
+            node.health.record_memory_lack(from, lack);
+            Response::Acknowledged
         }
         Request::CallersSince => Response::CallersSince {
             open_to: node.open_callers.open_to(),
@@ -99,13 +101,13 @@ async fn respond(node: &Node, from: PeerId, request: Request, remaining: Duratio
             Ok(page) => Response::Archived(ArchivePage::to_erase(page)),
             Err(_) => Response::Declined,
         },
-        Request::Fitness => Response::Fitness(ServerFitness::of(node)),
+        Request::Fitness => Response::Fitness(ServerFitness::from_node(node)),
         Request::Dns => Response::Dns(node.health.dns().own()),
-        Request::Contact => Response::Contact(QuorumContact::of(node)),
+        Request::Contact => Response::Contact(QuorumContact::from_node(node)),
         Request::WallClock => {
             Response::WallClock { wall_ms: node.shared.agreed_clock.machine().wall_ms() }
         }
-        Request::RetiredHealth | Request::RetiredHearingOf | Request::RetiredCallers => {
+        Request::RetiredHealth | Request::RetiredLiveness | Request::RetiredCallers => {
             Response::Declined
         }
     }
@@ -127,7 +129,7 @@ async fn on_submit(
     remaining: Duration,
 ) -> Vec<Result<Vec<Outcome>, AttemptError>> {
     // Enqueue all submissions before waiting for the first, so that they share a log entry.
-    let take_in = |submitted| node.requests.take_in(&submitted, remaining);
+    let take_in = |submitted| node.requests.enqueue_forwarded(&submitted, remaining);
     let pending: Vec<_> = submitted.into_iter().map(take_in).collect();
     let mut responses = Vec::with_capacity(pending.len());
     let mut budget = ResponseByteBudget::default();

@@ -86,12 +86,16 @@ pub(super) fn holding(name: &str, token: u64) -> LeaseRef {
 }
 
 pub(super) fn heartbeat(name: &str, token: u64) -> Command {
-    let beat = HeartbeatItem { holding: holding(name, token), lease_ms: None, progress: None };
-    Command::Heartbeat(Heartbeat { worker: None, items: vec![beat] })
+    let item = HeartbeatItem { lease: holding(name, token), lease_ms: None, progress: None };
+    Command::Heartbeat(Heartbeat { worker: None, items: vec![item] })
 }
 
 pub(super) fn complete(name: &str, token: u64) -> Command {
-    Command::Complete(Complete { holding: holding(name, token), result: None, then: Vec::new() })
+    Command::Complete(Complete {
+        lease: holding(name, token),
+        result: None,
+        follow_ups: Vec::new(),
+    })
 }
 
 pub(super) fn entry(clock: u64, commands: Vec<Command>) -> Entry {
@@ -111,29 +115,31 @@ fn name(command: &Command) -> &'static str {
         Command::Release(_) => "release",
         Command::Cancel(_) => "cancel",
         Command::WorkerDown(_) => "worker_down",
-        Command::Switch(_) => "switch",
-        Command::TakeOver(_) => "take_over",
-        Command::AddWith(_) => "add_with",
-        Command::ClaimWith(_) => "claim_with",
-        Command::CompleteWith(_) => "complete_with",
-        Command::Fire(_) => "fire",
-        Command::MakeRoom(_) => "make_room",
-        Command::Within(_) => "within",
+        Command::SwitchVersion(_) => "switch",
+        Command::BeginTerm(_) => "take_over",
+        Command::AddWithConditions(_) => "add_with",
+        Command::ClaimWithCapacity(_) => "claim_with",
+        Command::CompleteWithConditions(_) => "complete_with",
+        Command::FireSchedule(_) => "fire",
+        Command::EvictFinishedJobs(_) => "make_room",
+        Command::Restricted(_) => "within",
         Command::AddUnique(_) => "add_unique",
         Command::CompleteUnique(_) => "complete_unique",
         Command::PauseShare(_) => "pause_share",
-        Command::AddTo(_) => "add_to",
+        Command::AddToExistingQueue(_) => "add_to",
         Command::SetLease(_) => "set_lease",
-        Command::CancelLate(_) => "cancel_late",
-        Command::ReleaseWith(_) => "release_with",
+        Command::CancelByToken(_) => "cancel_late",
+        Command::ReleaseWithDetails(_) => "release_with",
         Command::SetShortage(_) => "set_shortage",
-        Command::Save(it) if matches!(it.target, state::SaveTarget::StepError(_)) => "save_error",
+        Command::Save(save) if matches!(save.target, state::SaveTarget::StepError(_)) => {
+            "save_error"
+        }
         Command::Save(_) => "save",
         Command::Wait(_) => "wait",
         Command::Signal(_) => "signal",
-        Command::SignalWith { .. } => "signal_with",
-        Command::WaitWith(_) => "wait_with",
-        Command::Send(_) => "send",
+        Command::SignalWithDigest { .. } => "signal_with",
+        Command::WorkflowWait(_) => "wait_with",
+        Command::SendMessage(_) => "send",
         Command::Restart(_) => "restart",
         Command::MarkAttempt(..) => "mark_attempt",
         Command::Announce(_) => "announce",
@@ -152,10 +158,10 @@ fn name(command: &Command) -> &'static str {
             Action::DrainWorker { .. } => "drain_worker",
             Action::DiscardJob(_) => "discard_job",
             Action::DiscardJobs(_) => "discard_jobs",
-            Action::BoundDeadLetters(_) => "bound_dead_letters",
+            Action::SetDeadLetterLimits(_) => "bound_dead_letters",
             Action::PlaceQueue { .. } => "place_queue",
             Action::ChangeJob(_) => "change_job",
-            Action::OnJobs(_) => "on_jobs",
+            Action::Bulk(_) => "on_jobs",
             Action::SetSchedule(_) => "set_schedule",
             Action::PauseSchedule { .. } => "pause_schedule",
             Action::DeleteSchedule(_) => "delete_schedule",
@@ -164,7 +170,7 @@ fn name(command: &Command) -> &'static str {
             Action::RevokeToken(_) => "revoke_token",
             Action::CloseCluster { .. } => "close_cluster",
             Action::Audit(_) => "audit",
-            Action::NoteTokenUse { .. } => "note_token_use",
+            Action::RecordTokenUse { .. } => "note_token_use",
             Action::ConfigureQueue(_) => "configure_queue",
             Action::PauseShare { .. } => "pause_named_share",
             Action::RetryIgnoringDependencies(_) => "retry_ignoring_dependencies",
@@ -202,7 +208,7 @@ fn actions() -> Vec<Action> {
         Action::DrainWorker { worker: worker("w"), is_draining: true },
         Action::DiscardJob(id("j")),
         Action::DiscardJobs(DiscardJobs { queue: queue("q"), limit: 100 }),
-        Action::BoundDeadLetters(SetDeadLetterLimits { jobs_max: Some(7), bytes_max: None }),
+        Action::SetDeadLetterLimits(SetDeadLetterLimits { jobs_max: Some(7), bytes_max: None }),
         Action::PlaceQueue {
             set: SetQueue::unchanged(queue("q")),
             placement: SetPlacement {
@@ -226,16 +232,16 @@ fn actions_since_4() -> Vec<Action> {
         }),
     };
     let on = |action| BulkCommand {
-        asked: "retry".into(),
+        filter_text: "retry".into(),
         jobs: vec![JobNumber(3), JobNumber(4)],
         states: vec![JobState::Failed],
         action,
         by: Some("me".into()),
         next: Some(JobNumber(4)),
     };
-    let set = |times, missed, overlap| SetSchedule {
+    let set = |recurrence, missed, overlap| SetSchedule {
         schedule: schedule("nightly"),
-        times,
+        recurrence,
         job: new_job("j"),
         conditions: Conditions::default(),
         missed,
@@ -248,10 +254,10 @@ fn actions_since_4() -> Vec<Action> {
     let by = Some("me".into());
     vec![
         Action::ChangeJob(Box::new(ChangeJob { job: id("j"), change: change.clone(), by })),
-        Action::OnJobs(Box::new(on(BulkAction::Retry))),
-        Action::OnJobs(Box::new(on(BulkAction::Cancel))),
-        Action::OnJobs(Box::new(on(BulkAction::Discard))),
-        Action::OnJobs(Box::new(on(BulkAction::Change(change)))),
+        Action::Bulk(Box::new(on(BulkAction::Retry))),
+        Action::Bulk(Box::new(on(BulkAction::Cancel))),
+        Action::Bulk(Box::new(on(BulkAction::Discard))),
+        Action::Bulk(Box::new(on(BulkAction::Change(change)))),
         Action::SetSchedule(Box::new(set(cron, MissedRunPolicy::Last, OverlapPolicy::Skip))),
         Action::SetSchedule(Box::new(set(
             Recurrence::Every(5_000),
@@ -299,7 +305,7 @@ fn actions_since_5() -> [Action; 5] {
         Action::RevokeToken(name),
         Action::CloseCluster { is_closed: true },
         Action::Audit(vec![audit_record()]),
-        Action::NoteTokenUse { secret: SecretHash([7; 32]), is_exposed: true },
+        Action::RecordTokenUse { secret: SecretHash([7; 32]), is_exposed: true },
     ]
 }
 
@@ -311,11 +317,12 @@ fn commands_since_6() -> [Command; 7] {
     let add = AddWithConditions {
         jobs: ["skip", "follow", "replace", "tagged"].map(keyed).into(),
         conditions: conditions.clone(),
-        private: [queue("q")].into(),
+        private_queues: [queue("q")].into(),
     };
     let modes = [OnDuplicate::Skip, OnDuplicate::Follow, OnDuplicate::Replace].map(Some);
     let modes = modes.into_iter().chain([None]).collect();
-    let complete = Complete { holding: holding("j", 4), result: None, then: vec![keyed("next")] };
+    let complete =
+        Complete { lease: holding("j", 4), result: None, follow_ups: vec![keyed("next")] };
     let add_to =
         AddToExistingQueue { job: new_job("j"), conditions: conditions[0].clone(), key: Some(7) };
     let with = CompleteWithConditions { complete, conditions };
@@ -326,10 +333,10 @@ fn commands_since_6() -> [Command; 7] {
             with,
             modes: vec![Some(OnDuplicate::Follow)],
         })),
-        Command::PauseShare(PauseShare { holding: holding("j", 4), ms: 60_000 }),
-        Command::AddTo(Box::new(add_to)),
-        Command::SetLease(SetLease { holding: holding("j", 4), lease_ms: 500 }),
-        Command::CancelLate(CancelByToken { holding: holding("j", 4), queue: queue("q") }),
+        Command::PauseShare(PauseShare { lease: holding("j", 4), ms: 60_000 }),
+        Command::AddToExistingQueue(Box::new(add_to)),
+        Command::SetLease(SetLease { lease: holding("j", 4), lease_ms: 500 }),
+        Command::CancelByToken(CancelByToken { lease: holding("j", 4), queue: queue("q") }),
     ]
 }
 
@@ -362,7 +369,7 @@ fn share() -> ShareName {
 }
 
 fn fire() -> Command {
-    Command::Fire(Box::new(FireSchedule {
+    Command::FireSchedule(Box::new(FireSchedule {
         schedule: schedule("nightly"),
         from: WallMs(9),
         times: vec![(WallMs(9), id("j"))],
@@ -397,16 +404,16 @@ pub(super) fn one_of_each() -> Vec<(&'static str, Command)> {
         labels: BTreeMap::from([("gpu".to_owned(), "1".to_owned())]),
         ..claim("w", "r")
     };
-    let beat = HeartbeatItem {
-        holding: holding("j", 4),
+    let item = HeartbeatItem {
+        lease: holding("j", 4),
         lease_ms: Some(2_000),
         progress: Some(Bytes::from_static(b"0.5")),
     };
-    let heartbeat = Heartbeat { worker: Some(worker("w")), items: vec![beat] };
+    let heartbeat = Heartbeat { worker: Some(worker("w")), items: vec![item] };
     let result = Some(Bytes::from_static(b"{\"ok\":1}"));
-    let complete = Complete { holding: holding("j", 4), result, then: vec![new_job("next")] };
+    let complete = Complete { lease: holding("j", 4), result, follow_ups: vec![new_job("next")] };
     let fail =
-        Fail { holding: holding("j", 4), error: Some("boom".into()), retry: Retry::After(250) };
+        Fail { lease: holding("j", 4), error: Some("boom".into()), retry: Retry::After(250) };
     let (simple, chained) = (claim.clone(), complete.clone());
     let conditions = Conditions {
         needs: [("cores".into(), Need::Amount(2)), ("gpu".into(), Need::Kind("a".into()))].into(),
@@ -426,28 +433,28 @@ pub(super) fn one_of_each() -> Vec<(&'static str, Command)> {
         Command::Heartbeat(heartbeat),
         Command::Complete(complete),
         Command::Fail(fail),
-        Command::Release(Release { holding: holding("j", 4), delay_ms: 10 }),
+        Command::Release(Release { lease: holding("j", 4), delay_ms: 10 }),
         Command::Cancel(Cancel { job: id("j") }),
         Command::WorkerDown(WorkerDown { worker: worker("w"), session: 7 }),
-        Command::Switch(Version(2)),
-        Command::TakeOver(BeginTerm { term: 3, lost_ms: -5 }),
-        Command::AddWith(AddWithConditions {
+        Command::SwitchVersion(Version(2)),
+        Command::BeginTerm(BeginTerm { term: 3, lost_ms: -5 }),
+        Command::AddWithConditions(AddWithConditions {
             jobs: vec![new_job("choosy")],
             conditions: vec![conditions.clone()],
-            private: [queue("q")].into(),
+            private_queues: [queue("q")].into(),
         }),
-        Command::ClaimWith(Box::new(ClaimWithCapacity { claim: simple, capacity })),
-        Command::CompleteWith(Box::new(CompleteWithConditions {
+        Command::ClaimWithCapacity(Box::new(ClaimWithCapacity { claim: simple, capacity })),
+        Command::CompleteWithConditions(Box::new(CompleteWithConditions {
             complete: chained,
             conditions: vec![conditions],
         })),
     ];
 
     let commands = commands.into_iter().chain(actions().into_iter().map(operate));
-    let since_4 = actions_since_4()
-        .into_iter()
-        .map(operate)
-        .chain([fire(), Command::MakeRoom(EvictFinishedJobs { most: 600, with_results: true })]);
+    let since_4 = actions_since_4().into_iter().map(operate).chain([
+        fire(),
+        Command::EvictFinishedJobs(EvictFinishedJobs { max_jobs: 600, with_results: true }),
+    ]);
     let commands = commands.chain(since_4).chain(actions_since_5().map(operate));
     let commands = commands.chain(commands_since_6()).chain(actions_since_6().map(operate));
     let commands = commands.chain(commands_since_7());
@@ -468,14 +475,14 @@ fn commands_since_7() -> [Command; 10] {
     };
     let in_bulk = |action| {
         let bulk = BulkCommand {
-            asked: "".into(),
+            filter_text: "".into(),
             jobs: [].into(),
             states: [].into(),
             action,
             by: None,
             next: None,
         };
-        operate(Action::OnJobs(Box::new(bulk)))
+        operate(Action::Bulk(Box::new(bulk)))
     };
     [
         release.command(),
@@ -485,12 +492,12 @@ fn commands_since_7() -> [Command; 10] {
         in_bulk(BulkAction::RetryIgnoringDependencies),
         in_bulk(BulkAction::MoveBack),
         Command::Save(Box::new(state::Save {
-            holding: holding("j", 4),
+            lease: holding("j", 4),
             target: state::SaveTarget::Checkpoint(2),
             value: "1".into(),
         })),
         Command::Wait(Box::new(state::Wait {
-            holding: holding("j", 4),
+            lease: holding("j", 4),
             name: name(),
             timeout_ms: 9,
             keeps_lease: false,
@@ -508,7 +515,7 @@ fn commands_since_7() -> [Command; 10] {
 fn commands_since_8() -> [Command; 11] {
     let (name, holding) = (|| "n".parse().unwrap(), || holding("j", 4));
     let wait = state::Wait {
-        holding: holding(),
+        lease: holding(),
         name: name(),
         timeout_ms: 9,
         is_sleep: false,
@@ -529,21 +536,21 @@ fn commands_since_8() -> [Command; 11] {
             retention_ms: 600_000,
             shortens_ids: true,
         })),
-        Command::Save(Box::new(state::Save { holding: holding(), target, value: "no".into() })),
-        Command::SignalWith { signal, digest: 7 },
-        Command::WaitWith(Box::new(state::WorkflowWait {
+        Command::Save(Box::new(state::Save { lease: holding(), target, value: "no".into() })),
+        Command::SignalWithDigest { signal, digest: 7 },
+        Command::WorkflowWait(Box::new(state::WorkflowWait {
             wait,
             topics: vec![name()],
             closes: true,
             wake_in_ms: Some(3),
         })),
-        Command::Send(Box::new(state::SendMessage {
+        Command::SendMessage(Box::new(state::SendMessage {
             job: id("j"),
             topic: name(),
             value: "1".into(),
             key: "k".into(),
         })),
-        Command::Restart(Box::new(state::Restart { holding: holding(), value: "1".into() })),
+        Command::Restart(Box::new(state::Restart { lease: holding(), value: "1".into() })),
         Command::MarkAttempt(holding(), state::AttemptMark::Forget(vec![name()])),
         Command::Announce(state::Announcement {
             worker: worker("w"),
@@ -560,7 +567,7 @@ fn commands_since_8() -> [Command; 11] {
             add: AddWithConditions {
                 jobs: vec![new_job("k")],
                 conditions: Vec::new(),
-                private: [].into(),
+                private_queues: [].into(),
             },
         })),
         Command::EvictRows(state::SetId { parent: JobNumber(1), rev: Rev(2) }),
@@ -570,11 +577,11 @@ fn commands_since_8() -> [Command; 11] {
 fn commands_since_10() -> [Command; 6] {
     let set = SetQueue { rate_per_second: Patch::Set(100), ..SetQueue::unchanged(queue("q")) };
     let job = state::ArchivedJob { number: JobNumber(3), id: id("k"), parent: Some(id("j")) };
-    let erase = state::EraseArchived { asked: "discard".into(), jobs: vec![job] };
+    let erase = state::EraseArchived { filter_text: "discard".into(), jobs: vec![job] };
     [
         proceed(),
         operate_if(),
-        Command::PauseQueue(PauseShare { holding: holding("j", 4), ms: 60_000 }),
+        Command::PauseQueue(PauseShare { lease: holding("j", 4), ms: 60_000 }),
         operate(Action::ConfigureQueueWithPeriod(Box::new(set.into()), 60_000)),
         operate(Action::PauseQueueFor { queue: queue("q"), ms: 3_600_000 }),
         operate(Action::EraseArchived(Box::new(erase))),
@@ -590,7 +597,7 @@ fn operate_if() -> Command {
 fn proceed() -> Command {
     let name: state::StepName = "n".parse().unwrap();
     Command::Proceed(Box::new(state::Proceed {
-        holding: holding("j", 4),
+        lease: holding("j", 4),
         next: state::NextCall::Step { name: name.clone(), max_attempts: Some(1) },
         report: Some(state::RunReport {
             called: vec![(state::OutcomeKind::Wait, name.clone())],

@@ -53,7 +53,7 @@ async fn a_refusal_says_when_it_closes_the_connection() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_token_goes_as_far_as_its_scope() {
     let site = guarded().await;
-    for (method, path, body, wanted) in [
+    for (method, path, body, expected) in [
         ("GET", "/work/status", "", 0),
         ("POST", "/work/add", "{}", 1),
         ("PUT", "/queues/q", r#"{"max_jobs":9}"#, 2),
@@ -61,9 +61,9 @@ async fn a_token_goes_as_far_as_its_scope() {
     ] {
         for (scope, token) in [READ, WORK, ADMIN].into_iter().enumerate() {
             let reply = site.send(method, path, &[token], body.as_bytes()).await;
-            if scope < wanted {
+            if scope < expected {
                 let details = reply.failed(403, "forbidden");
-                assert_eq!(details["scope"], ["read", "work", "admin"][wanted]);
+                assert_eq!(details["scope"], ["read", "work", "admin"][expected]);
             } else {
                 assert!(reply.status < 300, "{path}: {reply:?}");
             }

@@ -50,8 +50,8 @@ async fn a_payload_is_any_json_and_comes_back_as_the_bytes_that_came() {
         let claim = site.post("/work/claim", r#"{"node_id":"w"}"#).await;
         for reply in [get, claim] {
             assert_eq!(reply.headers["content-type"], "application/json");
-            let shown = String::from_utf8(reply.body).unwrap();
-            assert!(shown.contains(&expected), "{text}: {shown}");
+            let output = String::from_utf8(reply.body).unwrap();
+            assert!(output.contains(&expected), "{text}: {output}");
         }
     }
 }
@@ -218,8 +218,8 @@ async fn a_lease_is_the_jobs_own_unless_the_claim_asks_otherwise() {
         assert!(work["lease_expires_in_ms"].as_u64().unwrap() <= lease_ms, "{work}");
     }
     site.add(json!({"lease_ms": 5000})).await;
-    let asked = site.call("/work/claim", json!({"node_id": "w", "lease_ms": 7000})).await;
-    assert_eq!(asked["work"]["lease_ms"], 7000);
+    let requested = site.call("/work/claim", json!({"node_id": "w", "lease_ms": 7000})).await;
+    assert_eq!(requested["work"]["lease_ms"], 7000);
     assert_eq!(site.add(json!({"lease_ms": 100})).await["state"], "pending");
 }
 

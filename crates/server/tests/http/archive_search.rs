@@ -163,8 +163,8 @@ async fn archived_jobs_are_marked_and_listed_only_on_request() {
         assert_eq!(jobs[0][field], before[field], "{field}");
     }
     let brief = list(site, "work_type=scan&brief=true", 100).await;
-    let shown = json!([brief[0]["archived"], brief[0]["payload"], brief[0]["result"]]);
-    assert_eq!(shown, json!([true, null, null]));
+    let response = json!([brief[0]["archived"], brief[0]["payload"], brief[0]["result"]]);
+    assert_eq!(response, json!([true, null, null]));
     let previews = list(site, "share=bob&preview=true", 100).await;
     assert_eq!(previews[0]["payload_preview"], "2");
 

@@ -93,9 +93,9 @@ async fn a_stranger_cannot_fill_the_audit() {
     assert_eq!((&refused["path"], &refused["caller"]), (&json!("/work/status"), &json!(null)));
     let calls = site.get("/audit").await.json()["calls"].clone();
     let left_out: u64 =
-        calls.as_array().unwrap().iter().filter_map(|it| it["left_out"].as_u64()).sum();
+        calls.as_array().unwrap().iter().filter_map(|call| call["left_out"].as_u64()).sum();
     // A new minute may begin meanwhile.
-    let refusals = calls.as_array().unwrap().iter().filter(|it| it["status"] != 404).count();
+    let refusals = calls.as_array().unwrap().iter().filter(|call| call["status"] != 404).count();
     assert!(refusals <= 2 && refusals as u64 + left_out == 51, "{calls}");
 }
 

@@ -211,8 +211,11 @@ async fn a_short_disk_refuses_last_what_ends_jobs() {
     site.until_upgraded().await;
     let reach = async |free_mb| {
         disk.set(free_mb * MB);
-        let is_known =
-            async || site.handle.shortage().is_some_and(|it| it.free_bytes <= free_mb * MB);
+        let is_known = async || {
+            site.handle
+                .shortage()
+                .is_some_and(|disk_shortage| disk_shortage.free_bytes <= free_mb * MB)
+        };
         eventually("the disk is measured", is_known).await;
     };
     let thresholds = [(Step2, 90), (Halfway, 70), (ThreeQuarters, 56), (Step3, 40), (Step4, 20)];
@@ -225,15 +228,17 @@ async fn a_follower_short_of_memory_has_the_same_thresholds() {
     use Threshold::{Halfway, Step2, Step3, ThreeQuarters};
     let memories = [(); 3].map(|()| Arc::new(FakeMemory::with(4000)));
     let setups = Setup::three().into_iter().zip(&memories);
-    let sites =
-        cluster(setups.map(|(setup, it)| Setup { memory: it.clone(), ..setup }).collect()).await;
+    let sites = cluster(
+        setups.map(|(setup, fake_memory)| Setup { memory: fake_memory.clone(), ..setup }).collect(),
+    )
+    .await;
     let follower = usize::from(sites[0].handle.leader().as_deref() == Some("n1"));
     let reach = async |available_mb| {
         memories[follower].set(available_mb);
         let knows = |site: &TestNode| {
-            site.handle
-                .memory_shortage()
-                .is_some_and(|it| it.available_bytes == Some(available_mb * MB))
+            site.handle.memory_shortage().is_some_and(|memory_shortage| {
+                memory_shortage.available_bytes == Some(available_mb * MB)
+            })
         };
         eventually("all servers know", async || sites.iter().all(knows)).await;
     };
@@ -281,15 +286,17 @@ async fn fill_and_drain(client: Client<'_>, saved_mb: u64) {
 async fn closed_cluster(setup: impl Fn(usize, Setup) -> Setup) -> Vec<TestNode> {
     let setups = Setup::three().into_iter().enumerate();
     let sites =
-        cluster(setups.map(|(at, it)| Setup { key: Some(1), ..setup(at, it) }).collect()).await;
-    eventually("it is closed", async || sites.iter().all(|it| it.handle.is_closed())).await;
+        cluster(setups.map(|(at, setups)| Setup { key: Some(1), ..setup(at, setups) }).collect())
+            .await;
+    eventually("it is closed", async || sites.iter().all(|test_node| test_node.handle.is_closed()))
+        .await;
     sites
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn disks_full_of_saved_values_drain() {
-    let disks = [(); 3].map(|()| Arc::new(SmallDisk::of(40 * MB)));
+    let disks = [(); 3].map(|()| Arc::new(SmallDisk::from_bytes(40 * MB)));
     let sites = closed_cluster(|at, setup| Setup {
         space: disks[at].clone(),
         disk_reserve_bytes: 8 * MB,

@@ -54,8 +54,8 @@ async fn a_later_session_of_a_worker_ends_the_earlier_one() {
     let body = json!({"node_id": "w1", "session": 7}).to_string();
     let stale = site.post("/work/claim", &body).await.failed(409, "stale_session");
     assert_eq!((&stale["current_session"], &stale["down"]), (&json!(8), &json!(false)));
-    let shown = site.get("/workers/w1").await.json();
-    assert_eq!((&shown["session"], &shown["held"]), (&json!(8), &json!(1)));
+    let response = site.get("/workers/w1").await.json();
+    assert_eq!((&response["session"], &response["held"]), (&json!(8), &json!(1)));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -21,7 +21,7 @@ async fn the_report_of_a_failure_gets_through_whatever_its_text_is() {
     let site = TestNode::start().await;
     site.add(json!({"work_id": "j", "max_attempts": 100})).await;
     let long = format!("\"{}\"", "é".repeat(16 << 10));
-    for (error, shown) in [
+    for (error, text) in [
         (br#""cut \ud83d""#.to_vec(), "cut \u{fffd}".to_owned()),
         (b"\"bad \xff\xf0\x9f\"".to_vec(), "bad \u{fffd}\u{fffd}".to_owned()),
         (b"\"two\nlines\0\"".to_vec(), "two\nlines\0".to_owned()),
@@ -33,7 +33,7 @@ async fn the_report_of_a_failure_gets_through_whatever_its_text_is() {
         let body = [head.as_bytes(), &error, b"}"].concat();
         let reply = site.send("POST", "/work/fail", &[], &body).await;
         assert_eq!(reply.json()["status"], "retrying", "{reply:?}");
-        assert_eq!(site.job("j").await["error"], shown);
+        assert_eq!(site.job("j").await["error"], text);
     }
 }
 

@@ -348,8 +348,11 @@ async fn a_proxy_that_calls_in_clear_is_told_what_to_set() {
         "GET /work/status HTTP/1.1\r\nX-Forwarded-For: 127.0.0.9",
     ] {
         let reply = ask(head).await;
-        let said = String::from_utf8_lossy(&reply.body);
-        assert!(reply.status == 403 && said.contains("Set the proxy to call"), "{head}: {said}");
+        let message = String::from_utf8_lossy(&reply.body);
+        assert!(
+            reply.status == 403 && message.contains("Set the proxy to call"),
+            "{head}: {message}"
+        );
     }
     assert_eq!(ask("GET / HTTP/1.1\r\nSec-Fetch-Mode: navigate").await.status, 307);
 }

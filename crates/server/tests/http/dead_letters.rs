@@ -47,7 +47,7 @@ async fn dead_letters_go_one_by_one_or_by_their_queue() {
 #[tokio::test(flavor = "multi_thread")]
 async fn how_many_dead_letters_stay_is_a_setting_of_the_cluster() {
     let site = site().await;
-    let bounds = |shown: &Value| (shown["max_jobs"].clone(), shown["max_bytes"].clone());
+    let bounds = |response: &Value| (response["max_jobs"].clone(), response["max_bytes"].clone());
     let before = site.get("/dead-letters").await.json();
     assert_eq!(bounds(&before), (Value::Null, Value::Null));
     let after = site.put("/dead-letters", r#"{"max_jobs":5}"#).await.json();

@@ -22,7 +22,7 @@ pub(crate) struct SmallDisk {
 }
 
 impl SmallDisk {
-    pub(crate) fn of(bytes: u64) -> Self {
+    pub(crate) fn from_bytes(bytes: u64) -> Self {
         Self { bytes: bytes.into(), most_used_bytes: AtomicU64::new(0) }
     }
 

@@ -40,7 +40,8 @@ async fn every_failure_has_the_five_fields_and_says_that_nothing_was_applied() {
         let mut fields: Vec<_> = error.as_object().unwrap().keys().map(String::as_str).collect();
         fields.sort_unstable();
         assert_eq!(fields, ["applied", "code", "details", "error", "retryable"]);
-        let says_not_to_retry = reply.headers.get("x-should-retry").is_some_and(|it| it == "false");
+        let says_not_to_retry =
+            reply.headers.get("x-should-retry").is_some_and(|header| header == "false");
         assert_eq!(says_not_to_retry, status == 409, "{reply:?}");
         assert_eq!((&error["retryable"], &error["applied"]), (&json!(false), &json!("no")));
         assert!(error["details"].is_object() && error["error"].as_str().unwrap().ends_with('.'));

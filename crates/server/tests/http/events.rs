@@ -428,7 +428,7 @@ async fn streams_of_one_http2_connection_may_be_silent() {
 
 /// Reads a stream until a piece contains this text.
 async fn until_told(body: &mut hyper::body::Incoming, text: &str) {
-    let told = async {
+    let reported = async {
         loop {
             let piece = body.frame().await.expect("the stream goes on").unwrap();
             let piece = piece.into_data().unwrap();
@@ -437,7 +437,7 @@ async fn until_told(body: &mut hyper::body::Incoming, text: &str) {
             }
         }
     };
-    timeout(TIMEOUT, told).await.unwrap_or_else(|_| panic!("not in time: {text}"));
+    timeout(TIMEOUT, reported).await.unwrap_or_else(|_| panic!("not in time: {text}"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -470,7 +470,7 @@ async fn every_node_tells_of_every_job_of_leaders_and_of_members() {
         sites[number % 3].add(json!({"work_id": format!("j{number}")})).await;
         sites[number % 3].claim().await;
     }
-    let mut told = Vec::new();
+    let mut reported = Vec::new();
     for stream in &mut streams {
         let mut seen = Vec::new();
         while seen.len() < 18 {
@@ -482,9 +482,9 @@ async fn every_node_tells_of_every_job_of_leaders_and_of_members() {
             ));
         }
         assert!(seen.is_sorted_by_key(|(rev, ..)| *rev), "{seen:?}");
-        told.push(seen);
+        reported.push(seen);
     }
-    assert!(told[0] == told[1] && told[1] == told[2], "{told:#?}");
+    assert!(reported[0] == reported[1] && reported[1] == reported[2], "{reported:#?}");
     let leader = sites[0].handle.leader().unwrap();
     let leads = sites.iter().position(|site| site.handle.status().raft.me.label == leader).unwrap();
     let watching = (leads + 1) % 3;

@@ -46,7 +46,7 @@ impl EveryCommand {
     /// Sends the commands, which end with a purge of the queue. `shortage` is the code of the refusals that may come.
     pub(crate) async fn send(self, site: &TestNode, shortage: Option<&str>) {
         for command in self.direct_commands() {
-            let may_fail = shortage.is_some() && matches!(command, Command::AddTo(_));
+            let may_fail = shortage.is_some() && matches!(command, Command::AddToExistingQueue(_));
             match site.handle.submit(vec![command], TIMEOUT).await {
                 Err(Unavailable::NotApplied(
                     NotAppliedReason::DiskFull | NotAppliedReason::MemoryFull,
@@ -59,7 +59,7 @@ impl EveryCommand {
 
     async fn play(&self, site: &TestNode, is_setup: bool, shortage: Option<&str>) {
         for call in
-            script::calls(self.queue, &self.leases).iter().filter(|it| it.is_setup == is_setup)
+            script::calls(self.queue, &self.leases).iter().filter(|call| call.is_setup == is_setup)
         {
             let reply = site.send(call.method, &call.path, &[], call.body.as_bytes()).await;
             let body = reply.json();
@@ -85,16 +85,16 @@ impl EveryCommand {
         // No job has this number, so the command erases nothing.
         let archived =
             ArchivedJob { number: JobNumber(u64::MAX), id: job.id.clone(), parent: None };
-        let erase = EraseArchived { asked: self.queue.into(), jobs: vec![archived] };
+        let erase = EraseArchived { filter_text: self.queue.into(), jobs: vec![archived] };
         [
-            Command::AddTo(Box::new(AddToExistingQueue {
+            Command::AddToExistingQueue(Box::new(AddToExistingQueue {
                 job,
                 conditions: Conditions::default(),
                 key: None,
             })),
-            Command::SetLease(SetLease { holding: holding(), lease_ms: 600_000 }),
-            Command::CancelLate(CancelByToken { holding: late, queue: queue() }),
-            Command::SignalWith { signal: Box::new(signal), digest: 7 },
+            Command::SetLease(SetLease { lease: holding(), lease_ms: 600_000 }),
+            Command::CancelByToken(CancelByToken { lease: late, queue: queue() }),
+            Command::SignalWithDigest { signal: Box::new(signal), digest: 7 },
             QueueRestriction(Arc::new([self.queue.parse().unwrap()].into()))
                 .limit(Command::Start(holding())),
             Command::Operate(Operation {
@@ -120,9 +120,10 @@ async fn the_script_has_every_command_and_every_writing_route() {
         Command::Operate(operation) => format!("{:?}", operation.action),
         command => format!("{command:?}"),
     });
-    let named = calls.iter().map(|it| it.commands).chain([NOT_SENT]).flat_map(|it| it.split(' '));
+    let named =
+        calls.iter().map(|call| call.commands).chain([NOT_SENT]).flat_map(|value| value.split(' '));
     let named: BTreeSet<_> =
-        named.chain(direct.iter().filter_map(|it| it.split(['(', ' ']).next())).collect();
+        named.chain(direct.iter().filter_map(|text| text.split(['(', ' ']).next())).collect();
     let all = [
         variants(serde_json::from_str::<Command>("\"?\"")),
         variants(serde_json::from_str::<Action>("\"?\"")),
@@ -132,14 +133,14 @@ async fn the_script_has_every_command_and_every_writing_route() {
 
     let document = site.get("/openapi.json").await.json();
     for (path, methods) in document["paths"].as_object().unwrap() {
-        let parts = path.split('/').map(|it| if it.starts_with('{') { "{}" } else { it });
+        let parts = path.split('/').map(|part| if part.starts_with('{') { "{}" } else { part });
         let path = parts.collect::<Vec<_>>().join("/");
-        for method in methods.as_object().unwrap().keys().filter(|it| *it != "get") {
+        for method in methods.as_object().unwrap().keys().filter(|key| *key != "get") {
             assert!(
-                NOT_CALLED.iter().any(|it| path.starts_with(it))
+                NOT_CALLED.iter().any(|text| path.starts_with(text))
                     || calls
                         .iter()
-                        .any(|it| it.method.eq_ignore_ascii_case(method) && it.path == path),
+                        .any(|call| call.method.eq_ignore_ascii_case(method) && call.path == path),
                 "every_command.txt lacks {method} {path}"
             );
         }

@@ -20,7 +20,7 @@ const PAYLOAD_BYTES: usize = 200_000;
 /// Three voters with a reserve of 8 MB, and disks of 40, 48 and 96 MB.
 async fn small_cluster() -> (Vec<TestNode>, [Arc<SmallDisk>; 3]) {
     let (mut setups, disks) =
-        (Setup::three(), [40, 48, 96].map(|mb| Arc::new(SmallDisk::of(mb * MB))));
+        (Setup::three(), [40, 48, 96].map(|mb| Arc::new(SmallDisk::from_bytes(mb * MB))));
     for (setup, disk) in setups.iter_mut().zip(&disks) {
         (setup.space, setup.disk_reserve_bytes) = (disk.clone(), 8 * MB);
     }
@@ -151,13 +151,13 @@ async fn why_names_the_disk_that_refuses_claims() {
 #[ignore = "slow"]
 async fn a_follower_frees_its_log_with_its_last_free_space() {
     let mut setups = Setup::three();
-    let disks = [(); 3].map(|()| Arc::new(SmallDisk::of(ROOMY)));
+    let disks = [(); 3].map(|()| Arc::new(SmallDisk::from_bytes(ROOMY)));
     for (setup, disk) in setups.iter_mut().zip(&disks) {
         (setup.space, setup.disk_reserve_bytes) = (disk.clone(), 8 * MB);
     }
     let sites = cluster(setups).await;
-    let place = usize::from(sites[0].handle.leader().as_deref() == Some("n1"));
-    let (follower, disk) = (&sites[place], &disks[place]);
+    let position = usize::from(sites[0].handle.leader().as_deref() == Some("n1"));
+    let (follower, disk) = (&sites[position], &disks[position]);
     follower.add(json!({"lease_ms": "10m"})).await;
     let job = follower.claim().await;
     for number in 1..=20 {

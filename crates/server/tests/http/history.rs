@@ -81,10 +81,10 @@ impl ArchiveFixture {
             response["rev"].is_u64() && response.get("archive_unavailable").is_none(),
             "{response}"
         );
-        let shown = |job: &Value| {
+        let display = |job: &Value| {
             (job["work_id"].as_str().unwrap().to_owned(), job.get("archived") == Some(&json!(true)))
         };
-        jobs.iter().map(shown).collect()
+        jobs.iter().map(display).collect()
     }
 }
 
@@ -95,23 +95,23 @@ fn named(jobs: &[(String, bool)]) -> Vec<&str> {
 // Claim: the history continues from the state into the archive, the latest job first, and marks archived jobs.
 #[tokio::test]
 async fn history_goes_on_from_the_state_into_the_archive_newest_first() {
-    let bench = ArchiveFixture::start().await;
-    assert_eq!(bench.history("").await, []);
-    bench.finish("a", "complete", json!({"result": {"n": 1}})).await;
-    bench.finish("b", "fail", json!({"error": "boom", "retry": false})).await;
-    bench.archive_all(2).await;
-    bench.finish("c", "complete", json!({})).await;
-    bench.finish("d", "fail", json!({"retry": false})).await;
-    let all = bench.history("").await;
+    let fixture = ArchiveFixture::start().await;
+    assert_eq!(fixture.history("").await, []);
+    fixture.finish("a", "complete", json!({"result": {"n": 1}})).await;
+    fixture.finish("b", "fail", json!({"error": "boom", "retry": false})).await;
+    fixture.archive_all(2).await;
+    fixture.finish("c", "complete", json!({})).await;
+    fixture.finish("d", "fail", json!({"retry": false})).await;
+    let all = fixture.history("").await;
     let expected = [("d", false), ("c", false), ("b", true), ("a", true)];
     assert_eq!(all, expected.map(|(id, is_archived)| (id.to_owned(), is_archived)));
-    assert_eq!(bench.history("?consistency=stale").await, all);
-    assert_eq!(named(&bench.history("?limit=3").await), ["d", "c", "b"]);
-    assert_eq!(named(&bench.history("?limit=2").await), ["d", "c"]);
-    assert_eq!(named(&bench.history("?status=failed").await), ["d", "b"]);
-    assert_eq!(named(&bench.history("?status=expired,completed").await), ["c", "a"]);
-    assert_eq!(bench.history("?status=cancelled").await, []);
-    let response = bench.site.get("/work/history?status=completed").await.json();
+    assert_eq!(fixture.history("?consistency=stale").await, all);
+    assert_eq!(named(&fixture.history("?limit=3").await), ["d", "c", "b"]);
+    assert_eq!(named(&fixture.history("?limit=2").await), ["d", "c"]);
+    assert_eq!(named(&fixture.history("?status=failed").await), ["d", "b"]);
+    assert_eq!(named(&fixture.history("?status=expired,completed").await), ["c", "a"]);
+    assert_eq!(fixture.history("?status=cancelled").await, []);
+    let response = fixture.site.get("/work/history?status=completed").await.json();
     let archived = &response["history"][1];
     assert_eq!(archived["result"], json!({"n": 1}));
     assert_eq!(archived["payload"], json!({"id": "a"}));
@@ -139,86 +139,89 @@ async fn a_history_that_is_asked_for_wrongly_is_told_which_field() {
 // and the job is still found after the tombstone is gone.
 #[tokio::test]
 async fn get_finds_in_the_archive_what_the_state_has_only_a_tombstone_of_or_nothing() {
-    let bench = ArchiveFixture::start().await;
-    bench.finish("a", "complete", json!({"result": [7]})).await;
-    let before = bench.site.get("/work/get/a").await.json();
+    let fixture = ArchiveFixture::start().await;
+    fixture.finish("a", "complete", json!({"result": [7]})).await;
+    let before = fixture.site.get("/work/get/a").await.json();
     let token = before["attempts"][0]["token"].clone();
-    bench.archive_all(1).await;
-    let get = async || bench.site.get("/work/get/a?wait_ms=1s").await.json();
+    fixture.archive_all(1).await;
+    let get = async || fixture.site.get("/work/get/a?wait_ms=1s").await.json();
     let buried = get().await;
     assert_eq!((&buried["archived"], buried.get("tombstone")), (&json!(true), None), "{buried}");
     assert_eq!((&buried["token"], &buried["state"]), (&token, &json!("completed")));
     for field in ["payload", "result", "attempts", "added_at_ms", "ended_at_ms", "queue"] {
         assert_eq!(buried[field], before[field], "{field}");
     }
-    let why = bench.site.get("/work/why/a").await.json();
+    let why = fixture.site.get("/work/why/a").await.json();
     assert_eq!((&why["state"], &why["reasons"][0]["code"]), (&json!("completed"), &json!("ended")));
-    bench.finish("b", "complete", json!({})).await;
-    bench.archive_all(2).await;
+    fixture.finish("b", "complete", json!({})).await;
+    fixture.archive_all(2).await;
     let forgotten = get().await;
     assert_eq!((&forgotten["archived"], forgotten.get("token")), (&json!(true), None));
     assert_eq!(forgotten["result"], json!([7]));
-    bench.site.get("/work/get/nobody").await.failed(404, "not_found");
+    fixture.site.get("/work/get/nobody").await.failed(404, "not_found");
 }
 
 // Situation: an id is used again after its tombstone is gone, and the second job isn't in the archive. Claim: the call
 // doesn't show the first job instead.
 #[tokio::test]
 async fn an_earlier_job_of_the_same_id_does_not_stand_for_a_tombstone() {
-    let bench = ArchiveFixture::start().await;
-    bench.finish("same", "fail", json!({"retry": false})).await;
-    bench.archive_all(1).await;
-    bench.finish("x", "complete", json!({})).await;
-    bench.archive_all(2).await;
-    bench.finish("same", "complete", json!({})).await;
-    assert!(bench.archive.close(TIMEOUT));
-    let second = bench.site.get("/work/get/same").await.json();
+    let fixture = ArchiveFixture::start().await;
+    fixture.finish("same", "fail", json!({"retry": false})).await;
+    fixture.archive_all(1).await;
+    fixture.finish("x", "complete", json!({})).await;
+    fixture.archive_all(2).await;
+    fixture.finish("same", "complete", json!({})).await;
+    assert!(fixture.archive.close(TIMEOUT));
+    let second = fixture.site.get("/work/get/same").await.json();
     assert_eq!((&second["state"], second.get("archived")), (&json!("completed"), None));
-    bench.clock.skip(RETENTION_MS);
-    let job = async || bench.site.get("/work/get/same").await.json();
+    fixture.clock.skip(RETENTION_MS);
+    let job = async || fixture.site.get("/work/get/same").await.json();
     eventually("it is buried", async || job().await.get("tombstone").is_some()).await;
 }
 
 // Claim: without its archive, a node is ready and answers, and says that the archive is missing.
 #[tokio::test]
 async fn a_node_whose_archive_is_off_stays_ready_and_says_so() {
-    let bench = ArchiveFixture::start().await;
-    bench.finish("a", "complete", json!({})).await;
-    bench.archive_all(1).await;
-    let status = bench.site.get("/status").await.json();
+    let fixture = ArchiveFixture::start().await;
+    fixture.finish("a", "complete", json!({})).await;
+    fixture.archive_all(1).await;
+    let status = fixture.site.get("/status").await.json();
     assert_eq!(status["archive"]["available"], true, "{status}");
     assert_eq!((&status["archive"]["jobs"], &status["archive"]["written"]), (&json!(1), &json!(1)));
-    bench.finish("b", "complete", json!({})).await;
-    assert!(bench.archive.close(Duration::from_secs(30)));
-    let status = bench.site.get("/status").await.json();
+    fixture.finish("b", "complete", json!({})).await;
+    assert!(fixture.archive.close(Duration::from_secs(30)));
+    let status = fixture.site.get("/status").await.json();
     assert_eq!(status["archive"]["available"], false);
-    assert_eq!(bench.site.get("/ready").await.status, 200);
-    let response = bench.site.get("/work/history").await.json();
+    assert_eq!(fixture.site.get("/ready").await.status, 200);
+    let response = fixture.site.get("/work/history").await.json();
     assert_eq!((&response["count"], &response["history"][0]["work_id"]), (&json!(1), &json!("b")));
     assert!(response["archive_unavailable"].is_string(), "{response}");
-    assert_eq!(bench.site.get("/work/get/a").await.json()["tombstone"], true);
+    assert_eq!(fixture.site.get("/work/get/a").await.json()["tombstone"], true);
 }
 
 // Claim: an answer has at most about 8 MiB of jobs, from the state and the archive together.
 #[tokio::test]
 #[ignore = "slow"]
 async fn a_history_of_large_jobs_is_cut_to_what_one_answer_holds() {
-    let bench = ArchiveFixture::start().await;
+    let fixture = ArchiveFixture::start().await;
     let add = async |id: String| {
         let payload = "x".repeat(1_000_000);
-        bench.site.done("/work/add", &json!({"work_id": id, "payload": payload}).to_string()).await;
-        bench.site.done("/work/cancel", &json!({"work_id": id}).to_string()).await;
+        fixture
+            .site
+            .done("/work/add", &json!({"work_id": id, "payload": payload}).to_string())
+            .await;
+        fixture.site.done("/work/cancel", &json!({"work_id": id}).to_string()).await;
     };
     for number in 0..10 {
         add(format!("old-{number}")).await;
     }
-    bench.archive_all(10).await;
+    fixture.archive_all(10).await;
     for number in 0..3 {
         add(format!("new-{number}")).await;
     }
-    let reply = bench.site.get("/work/history").await;
+    let reply = fixture.site.get("/work/history").await;
     assert!(reply.body.len() < (8 << 20) + 100_000, "{}", reply.body.len());
-    let jobs = bench.history("").await;
+    let jobs = fixture.history("").await;
     let expected = ["new-2", "new-1", "new-0", "old-9", "old-8", "old-7", "old-6", "old-5"];
     assert_eq!(named(&jobs), expected);
 }

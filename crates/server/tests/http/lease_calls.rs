@@ -62,14 +62,14 @@ async fn one_heartbeat_keeps_all_leases_of_a_worker_and_answers_in_order() {
     site.call("/work/cancel", json!({"work_id": "b"})).await;
     let unknown = json!({"work_id": "no", "token": 1});
     let beaten = beat(&site, json!([leases(2), leases(1), unknown, leases(0)])).await;
-    let said: Vec<_> = beaten["items"].as_array().unwrap().iter().collect();
-    let ids: Vec<_> = said.iter().map(|item| item["work_id"].clone()).collect();
+    let message: Vec<_> = beaten["items"].as_array().unwrap().iter().collect();
+    let ids: Vec<_> = message.iter().map(|item| item["work_id"].clone()).collect();
     assert_eq!(ids, [json!("c"), json!("b"), json!("no"), json!("a")]);
-    let statuses: Vec<_> = said.iter().map(|item| item["status"].clone()).collect();
+    let statuses: Vec<_> = message.iter().map(|item| item["status"].clone()).collect();
     assert_eq!(statuses, ["extended", "cancel_requested", "lost", "extended"].map(|s| json!(s)));
-    assert_eq!(said[0]["token"], claim["items"][2]["token"]);
-    assert!(said[0]["lease_expires_in_ms"].is_u64(), "{beaten}");
-    assert_eq!(said[1].get("lease_expires_in_ms"), None, "{beaten}");
+    assert_eq!(message[0]["token"], claim["items"][2]["token"]);
+    assert!(message[0]["lease_expires_in_ms"].is_u64(), "{beaten}");
+    assert_eq!(message[1].get("lease_expires_in_ms"), None, "{beaten}");
     assert_eq!((&beaten["drain"], beaten["rev"].is_u64()), (&json!(false), true));
 }
 
@@ -115,9 +115,9 @@ async fn complete_keeps_the_result_as_it_came() {
     let body = format!(r#"{{"work_id":"j","token":{},"result":[ 1.50 ]}}"#, work["token"]);
     let completed = site.done("/work/complete", &body).await;
     assert_eq!(completed, json!({"status": "completed", "work_id": "j", "rev": 3}));
-    let shown = String::from_utf8(site.get("/work/get/j").await.body).unwrap();
-    assert!(shown.contains(r#""result":[ 1.50 ]"#), "{shown}");
-    assert!(shown.contains(r#""state":"completed""#), "{shown}");
+    let text = String::from_utf8(site.get("/work/get/j").await.body).unwrap();
+    assert!(text.contains(r#""result":[ 1.50 ]"#), "{text}");
+    assert!(text.contains(r#""state":"completed""#), "{text}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

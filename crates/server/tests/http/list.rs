@@ -197,7 +197,8 @@ async fn retrying_selects_jobs_after_a_failed_attempt_or_step() {
     assert_eq!(ids(&list(&site, "retrying=false").await), ["running", "snoozed", "asleep"]);
     assert_eq!(ids(&list(&site, "retrying=true&state=running").await), [""; 0]);
     assert_eq!(site.get("/work/count?retrying=true").await.json()["count"], 2);
-    let cancel = |it: Value| json!({"do": "cancel", "where": {"retrying": it}, "request_id": "r"});
+    let cancel =
+        |value: Value| json!({"do": "cancel", "where": {"retrying": value}, "request_id": "r"});
     site.refuses("/work/bulk", cancel(Value::Null), "where.retrying").await;
     site.call("/work/bulk", cancel(true.into())).await;
     site.post("/work/bulk", &cancel(false.into()).to_string()).await.failed(409, "id_conflict");

@@ -43,7 +43,7 @@ pub(crate) async fn store(site: &TestNode, work: &Value, offset: usize, text: &s
 async fn read(site: &TestNode, path: &str) -> Value {
     let read = async || Some(site.get(&format!("/work/logs/{path}")).await.json());
     eventually("all servers respond", async || {
-        read().await.filter(|it| it["unreachable"] == json!([]))
+        read().await.filter(|value| value["unreachable"] == json!([]))
     })
     .await
 }
@@ -53,7 +53,8 @@ fn texts(page: &Value) -> Vec<&str> {
 }
 
 fn files(site: &TestNode) -> Vec<PathBuf> {
-    let inside = |folder| fs::read_dir(folder).into_iter().flatten().flatten().map(|it| it.path());
+    let inside =
+        |folder| fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
     inside(site.directory.path().join("node/logs")).flat_map(inside).collect()
 }
 
@@ -310,7 +311,7 @@ async fn a_full_store_deletes_the_output_of_failed_and_unfinished_jobs_last() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn output_takes_only_spare_space_and_yields_it_to_jobs() {
-    let disk = Arc::new(SmallDisk::of(24 << 20));
+    let disk = Arc::new(SmallDisk::from_bytes(24 << 20));
     let site =
         single(Setup { space: disk.clone(), disk_reserve_bytes: 8 << 20, ..Setup::default() })
             .await;

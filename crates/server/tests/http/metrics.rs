@@ -18,7 +18,7 @@ struct Scrape {
 }
 
 impl Scrape {
-    async fn of(site: &TestNode) -> Self {
+    async fn from_site(site: &TestNode) -> Self {
         let reply = site.get("/metrics").await;
         assert_eq!(reply.status, 200);
         let media_type = "application/openmetrics-text; version=1.0.0; charset=utf-8";
@@ -72,7 +72,7 @@ async fn the_metrics_are_those_of_the_manual() {
     site.get("/no/such/path").await.failed(404, "not_found");
     let looked_at_machine = async {
         loop {
-            let scrape = Scrape::of(&site).await;
+            let scrape = Scrape::from_site(&site).await;
             let looks = ["queue_disk_free_bytes", "queue_wall_clock_ahead_seconds"];
             if looks.iter().all(|look| scrape.metrics.contains(*look)) {
                 return scrape;
@@ -105,7 +105,7 @@ async fn jobs_are_counted_by_queue_and_state() {
     site.done("/work/add", r#"{"queue": "mail", "payload": 2}"#).await;
     site.done("/work/add", r#"{"queue": "late", "payload": 3, "delay_ms": 60000}"#).await;
     site.done("/work/claim", r#"{"node_id": "w", "queues": ["mail"]}"#).await;
-    let scrape = Scrape::of(&site).await;
+    let scrape = Scrape::from_site(&site).await;
     assert_counts(
         &scrape,
         &[
@@ -139,7 +139,7 @@ async fn requests_are_counted_by_the_template_of_their_route_and_never_by_their_
     site.send("PATCH", "/work/add", &[], b"").await.failed(405, "method_not_allowed");
     site.send("BREW", "/coffee", &[("Host", "evil.example")], b"").await.failed(403, "forbidden");
     // The server counts a request before it sends the answer.
-    let scrape = Scrape::of(&site).await;
+    let scrape = Scrape::from_site(&site).await;
     let get = r#"method="GET",route="/work/get/{work_id}",status="4xx""#;
     assert_counts(
         &scrape,
@@ -169,7 +169,8 @@ async fn open_connections_are_those_that_have_not_closed() {
     // Includes the connection of this request. Connections of `start` may take a moment to close, and new ones to be
     // accepted.
     let counts = async |expected: f64| {
-        (Scrape::of(&site).await.value("queue_http_open_connections") - expected).abs() <= 0.5
+        (Scrape::from_site(&site).await.value("queue_http_open_connections") - expected).abs()
+            <= 0.5
     };
     eventually("two and the one that asks", async || counts(3.0).await).await;
     drop(held);
@@ -182,7 +183,7 @@ async fn a_waiting_claim_is_parked_and_the_leader_says_that_it_leads() {
     let claim = site.post("/work/claim", r#"{"node_id": "w", "wait_ms": 60000}"#);
     let parked = async {
         loop {
-            let scrape = Scrape::of(&site).await;
+            let scrape = Scrape::from_site(&site).await;
             if scrape.value("queue_claims_parked") > 0.0 {
                 return scrape;
             }

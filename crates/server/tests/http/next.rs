@@ -49,7 +49,8 @@ async fn a_batch_of_completions_brings_several_jobs() {
         (&items[0]["status"], &items[1]["code"]),
         (&json!("completed"), &json!("stale_token"))
     );
-    let ids: Vec<_> = ended["next"].as_array().unwrap().iter().map(|it| &it["work_id"]).collect();
+    let ids: Vec<_> =
+        ended["next"].as_array().unwrap().iter().map(|value| &value["work_id"]).collect();
     assert_eq!(ids, ["b", "c"]);
     let batch = json!({"items": [{"work_id": "d", "token": 1, "next": next}]});
     let refused = site.call("/work/complete_batch", batch).await;

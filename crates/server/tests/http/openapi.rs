@@ -250,7 +250,8 @@ async fn the_schemas_of_requests_are_what_the_server_reads() {
             assert_eq!(reply.failed(400, "invalid_argument")["field"], field, "{call} {name}");
         }
         let other_choices = schema["oneOf"].as_array().into_iter().flatten().skip(1);
-        let other_choices: Vec<&Value> = other_choices.map(|it| &it["required"][0]).collect();
+        let other_choices: Vec<&Value> =
+            other_choices.map(|other_choices| &other_choices["required"][0]).collect();
         for (name, schema) in schema["properties"].as_object().unwrap() {
             let is_of_batches = (path.as_str(), name.as_str()) == ("/work/claim", "max");
             if is_of_batches || other_choices.contains(&&json!(name)) {

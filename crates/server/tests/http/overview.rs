@@ -39,8 +39,8 @@ async fn the_status_has_a_short_headline_and_says_since_when() {
         fail(&site, &"q".repeat(128)).await;
     }
     let status = site.get("/status").await.json();
-    let troubles = status["troubles"].as_array().unwrap().iter();
-    let headlines: Vec<_> = troubles.map(|trouble| trouble["headline"].as_str().unwrap()).collect();
+    let problems = status["troubles"].as_array().unwrap().iter();
+    let headlines: Vec<_> = problems.map(|problem| problem["headline"].as_str().unwrap()).collect();
     let name = "q".repeat(31) + "…";
     let expected = [
         &format!("5 jobs of queue {name} have failed"),
@@ -62,8 +62,8 @@ async fn the_status_can_have_only_the_neediest_queues() {
     let by_need = ["e-failed", "d-paused", "c-long", "b-short", "a-empty"];
     for most in 0..=6 {
         let work = site.get(&format!("/status?queues={most}")).await.json()["work"].clone();
-        let shown: Vec<_> = work["queues"].as_object().unwrap().keys().rev().collect();
-        assert_eq!(shown, by_need[..most.min(5)]);
+        let displayed: Vec<_> = work["queues"].as_object().unwrap().keys().rev().collect();
+        assert_eq!(displayed, by_need[..most.min(5)]);
         assert_eq!((&work["queue_count"], &work["total_items"]), (&json!(5), &json!(5)));
     }
 }
@@ -87,15 +87,16 @@ async fn the_status_has_the_scopes_that_allow_the_callers_calls() {
         callers.push((("Authorization", token), expected, "proxy"));
     }
     callers.push((("Accept", "*/*".to_owned()), but_admin, "proxy"));
-    for ((name, value), expected, place) in callers {
-        let via = (place == "proxy").then_some(("Via", "proxy"));
+    for ((name, value), expected, location) in callers {
+        let via = (location == "proxy").then_some(("Via", "proxy"));
         let headers: Vec<_> = [(name, value.as_str())].into_iter().chain(via).collect();
         let scopes = site.send("GET", "/status", &headers, b"").await.json()["scopes"].clone();
         assert_eq!(scopes, expected);
         for path in ["/work/add", "/work/claim", "/work/cancel", "/work/bulk", "/election/transfer"]
         {
-            let wanted = document["paths"][path]["post"]["x-scopes"].as_array().unwrap();
-            let is_allowed = wanted.iter().any(|it| scopes.as_array().unwrap().contains(it));
+            let expected = document["paths"][path]["post"]["x-scopes"].as_array().unwrap();
+            let is_allowed =
+                expected.iter().any(|value| scopes.as_array().unwrap().contains(value));
             let reply = site.send("POST", path, &headers, b"[]").await;
             assert_eq!(reply.status, if is_allowed { 400 } else { 403 }, "{scopes} {path}");
         }

@@ -33,13 +33,13 @@ fn count(peers: &Value, field: &str, value: &str) -> usize {
 async fn a_node_that_gossips_is_its_own_first_member() {
     let site = Setup { gossip: Some(vec![]), ..Setup::default() }.start().await;
     site.until_ready().await;
-    let shown = eventually("it says that it votes", async || {
+    let response = eventually("it says that it votes", async || {
         let peers = peers(&site).await;
         (count(&peers, "kind", "voter") == 1).then_some(peers)
     })
     .await;
-    assert_eq!((&shown["gossip"], &shown["count"]), (&json!(true), &json!(1)));
-    let me = &shown["peers"][0];
+    assert_eq!((&response["gossip"], &response["count"]), (&json!(true), &json!(1)));
+    let me = &response["peers"][0];
     for (field, value) in [
         ("node_id", json!("n1")),
         ("state", json!("alive")),
@@ -71,7 +71,7 @@ async fn without_gossip_there_are_no_members_and_a_leader_vouches_for_the_rest()
 async fn every_member_is_shown_with_its_state_and_counted() {
     let mut sites = three().await;
     for site in &sites {
-        let shown = eventually("three voters alive, the others measured", async || {
+        let response = eventually("three voters alive, the others measured", async || {
             let peers = peers(site).await;
             let all = peers["peers"].as_array().unwrap();
             let measured = all.iter().filter(|peer| peer["rtt_us"].is_u64()).count();
@@ -81,7 +81,7 @@ async fn every_member_is_shown_with_its_state_and_counted() {
             is_so.then_some(peers)
         })
         .await;
-        let all = shown["peers"].as_array().unwrap();
+        let all = response["peers"].as_array().unwrap();
         let names: Vec<_> = all.iter().map(|peer| peer["node_id"].as_str().unwrap()).collect();
         assert_eq!(names, ["n1", "n2", "n3"]);
         let peer_addr = all[0]["peer_addr"].as_str().unwrap();

@@ -53,14 +53,14 @@ impl Clock for OffsetClock {
 /// The troubles with this code, as this node reports them.
 async fn told(site: &TestNode, code: &str) -> Vec<Value> {
     let status = site.get("/status").await.json();
-    let troubles = status["troubles"].as_array().expect("it says what is wrong").iter();
-    troubles.filter(|trouble| trouble["code"] == code).cloned().collect()
+    let problems = status["troubles"].as_array().expect("it says what is wrong").iter();
+    problems.filter(|problem| problem["code"] == code).cloned().collect()
 }
 
 /// The subjects of these troubles.
 async fn subjects(site: &TestNode, code: &str) -> Vec<String> {
-    let troubles = told(site, code).await;
-    troubles.iter().map(|trouble| trouble["subject"].as_str().unwrap().to_owned()).collect()
+    let problems = told(site, code).await;
+    problems.iter().map(|problem| problem["subject"].as_str().unwrap().to_owned()).collect()
 }
 
 async fn oldest(site: &TestNode, queue: &str) -> u64 {
@@ -289,14 +289,14 @@ async fn failed_jobs_and_consecutive_failures_are_reported_until_resolved() {
         let held = site.claim().await;
         site.settle("fail", &held, json!({"retry": false, "error": "<b>no</b> host"})).await;
     }
-    let letters = told(&site, "dead_letters").await;
-    assert_eq!((letters.len(), &letters[0]["subject"]), (1, &json!("mail")));
+    let dead_letters = told(&site, "dead_letters").await;
+    assert_eq!((dead_letters.len(), &dead_letters[0]["subject"]), (1, &json!("mail")));
     assert!(
-        letters[0]["text"].as_str().unwrap().starts_with("5 jobs of queue mail"),
-        "{letters:?}"
+        dead_letters[0]["text"].as_str().unwrap().starts_with("5 jobs of queue mail"),
+        "{dead_letters:?}"
     );
-    let mend = letters[0]["mend"].as_str().unwrap();
-    assert!(mend.contains("`queue retry --queue mail --all`"), "{mend}");
+    let remedy = dead_letters[0]["mend"].as_str().unwrap();
+    assert!(remedy.contains("`queue retry --queue mail --all`"), "{remedy}");
     let failing = told(&site, "jobs_failing").await;
     assert!(failing[0]["text"].as_str().unwrap().ends_with(": <b>no</b> host"), "{failing:?}");
     let retry = r#"{"queue": "mail", "state": "failed", "limit": 10}"#;
@@ -338,7 +338,7 @@ async fn a_shortage_names_the_job_that_pins_results_until_it_is_cancelled() {
         Setup { clock: clock.clone(), memory: memory.clone(), ..Setup::default() }.start().await;
     site.until_upgraded().await;
     let parts = async |name: &str, count: usize, result: String| {
-        let ids: Vec<_> = (0..count).map(|it| format!("{name}-{it}")).collect();
+        let ids: Vec<_> = (0..count).map(|number| format!("{name}-{number}")).collect();
         let items: Vec<_> = ids.iter().map(|id| json!({"work_id": id})).collect();
         site.call("/work/add_batch", json!({"items": items})).await;
         for _ in 0..count {
@@ -406,7 +406,7 @@ async fn jobs_that_wait_for_children_are_no_problem() {
     let has_problem = async || !told(&site, "queue_unattended").await.is_empty();
     eventually("the pending job is reported", has_problem).await;
     let status = site.get("/status").await.json();
-    let subjects = status["troubles"].as_array().unwrap().iter().map(|it| &it["subject"]);
+    let subjects = status["troubles"].as_array().unwrap().iter().map(|value| &value["subject"]);
     assert!(subjects.eq(["control"]), "{status}");
     assert_eq!([site.state_of("batch").await, site.state_of("parent").await], ["scheduled"; 2]);
 }

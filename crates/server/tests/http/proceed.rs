@@ -261,8 +261,8 @@ async fn a_stop_ends_the_attempt_and_can_be_repeated() {
     }
     assert_eq!(run.status(json!({"step": "dispatch", "caught_up": true})).await, "stopped");
 
-    let holding = json!({"work_id": "j", "token": run.work["token"]});
-    site.post("/work/complete", &holding.to_string()).await.failed(409, "stale_token");
+    let lease = json!({"work_id": "j", "token": run.work["token"]});
+    site.post("/work/complete", &lease.to_string()).await.failed(409, "stale_token");
     assert_eq!(saved(&site).await["started"], json!(["refund"]));
 }
 

@@ -100,8 +100,8 @@ async fn a_queue_shows_its_settings_and_its_counts() {
     }
     let work = claim_from(&site, "q", 2).await;
     site.settle("complete", &work[0], json!({})).await;
-    let mut shown = queue(&site, "q").await;
-    assert!(shown["oldest_pending_ms"].take().is_u64(), "{shown}");
+    let mut response = queue(&site, "q").await;
+    assert!(response["oldest_pending_ms"].take().is_u64(), "{response}");
     for limit in [
         "max_jobs",
         "max_bytes",
@@ -110,15 +110,15 @@ async fn a_queue_shows_its_settings_and_its_counts() {
         "max_leased",
         "rate_per_second",
     ] {
-        assert_eq!(shown.get(limit), Some(&Value::Null), "{limit}");
+        assert_eq!(response.get(limit), Some(&Value::Null), "{limit}");
     }
     assert_eq!(
-        (&shown["paused"], &shown["jobs"], &shown["bytes"]),
+        (&response["paused"], &response["jobs"], &response["bytes"]),
         (&json!(false), &json!(2), &json!(20))
     );
-    assert_eq!(shown["leased"], 1);
-    assert_eq!(shown["by_status"], json!({"pending": 1, "claimed": 1, "completed": 1}));
-    assert_eq!(shown["rev"], rev(&site).await);
+    assert_eq!(response["leased"], 1);
+    assert_eq!(response["by_status"], json!({"pending": 1, "claimed": 1, "completed": 1}));
+    assert_eq!(response["rev"], rev(&site).await);
     site.done("/work/add", r#"{"queue":"r","payload":[1, 2]}"#).await;
     assert_eq!(queue(&site, "r").await["bytes"], 6, "a payload counts as it was sent");
 }
@@ -131,11 +131,11 @@ async fn an_idle_queues_oldest_job_waits_on() {
     let waits = async || {
         let all = site.get("/queues").await.json()["queues"][0].clone();
         let totals = site.get("/work/status").await.json()["queues"]["q"].clone();
-        let shown = [queue(&site, "q").await, all, totals];
-        shown.iter().all(|queue| queue["oldest_pending_ms"].as_u64() > Some(0))
+        let displayed = [queue(&site, "q").await, all, totals];
+        displayed.iter().all(|queue| queue["oldest_pending_ms"].as_u64() > Some(0))
     };
-    let told = async { while !waits().await {} };
-    timeout(TIMEOUT, told).await.expect("it is told how long the job has waited");
+    let reported = async { while !waits().await {} };
+    timeout(TIMEOUT, reported).await.expect("it is told how long the job has waited");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -302,8 +302,8 @@ async fn a_purge_takes_any_number_at_once_and_of_none_it_changes_nothing() {
     let purged = site.done("/queues/q/purge", "").await;
     assert_eq!((&purged["count"], &purged["rev"]), (&json!(3000), &json!(before + 1)));
     assert_eq!(claim_from(&site, "q", 1000).await, [Value::Null; 0]);
-    let shown = queue(&site, "q").await;
-    assert_eq!((&shown["jobs"], &shown["bytes"]), (&json!(0), &json!(0)));
+    let response = queue(&site, "q").await;
+    assert_eq!((&response["jobs"], &response["bytes"]), (&json!(0), &json!(0)));
     let none = site.done("/queues/q/purge", "").await;
     assert_eq!((&none["count"], &none["rev"]), (&json!(0), &json!(before + 1)));
 }
@@ -454,17 +454,17 @@ async fn rate_per_second_bounds_the_grants_of_a_second_and_answers_empty() {
     // The second claim follows within the same second, unless the machine is very slow.
     set(&site, "r", json!({"rate_per_second": 1})).await;
     site.call("/work/add_batch", json!({"items": [{"queue": "r"}, {"queue": "r"}]})).await;
-    let asked = Instant::now();
+    let requested_at = Instant::now();
     assert_eq!(claim_from(&site, "r", 9).await.len(), 1);
     let next = site.post("/work/claim", r#"{"node_id":"w","queues":["r"]}"#).await;
-    if asked.elapsed() < Duration::from_millis(900) {
+    if requested_at.elapsed() < Duration::from_millis(900) {
         assert_eq!((next.status, &next.json()["status"]), (200, &json!("no_work_available")));
     }
     // A waiting claim that names the queue is woken too.
     add_to(&site, "r", "last").await;
     let mut waiting = poll(&site, "v", "r").await;
     assert_eq!(answer(&mut waiting).await["work"]["queue"], "r");
-    assert!(asked.elapsed() >= Duration::from_millis(950), "{:?}", asked.elapsed());
+    assert!(requested_at.elapsed() >= Duration::from_millis(950), "{:?}", requested_at.elapsed());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -540,7 +540,7 @@ async fn a_put_that_is_repeated_after_a_delete_makes_no_queue() {
 
 #[test]
 fn what_has_no_other_identity_is_remembered_for_five_minutes() {
-    assert_eq!(state::Limits::default().memory_ms, 300_000);
+    assert_eq!(state::Limits::default().operation_retention_ms, 300_000);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -93,8 +93,8 @@ async fn a_rate_is_shown_with_its_period() {
     ] {
         assert_eq!(fixture.site.put("/queues/q", &settings.to_string()).await.status, 200);
         let queue = fixture.queue().await;
-        let shown = json!([queue["rate"], queue["rate_period_ms"], queue["rate_per_second"]]);
-        assert_eq!(shown, expected, "{settings}");
+        let response = json!([queue["rate"], queue["rate_period_ms"], queue["rate_per_second"]]);
+        assert_eq!(response, expected, "{settings}");
     }
 
     for (settings, field) in [

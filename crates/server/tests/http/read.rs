@@ -129,8 +129,12 @@ async fn for_node_shows_what_a_worker_holds() {
     site.call("/work/claim_batch", json!({"node_id": "w1", "max": 2})).await;
     let held = site.get("/work/for-node/w1").await.json();
     assert_eq!((&held["node_id"], &held["count"]), (&json!("w1"), &json!(2)));
-    let ids: Vec<_> =
-        held["work_items"].as_array().unwrap().iter().map(|it| &it["work_id"]).collect();
+    let ids: Vec<_> = held["work_items"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|work_item| &work_item["work_id"])
+        .collect();
     assert_eq!(ids, ["a", "b"]);
     assert_eq!(held["work_items"][0]["state"], "claimed");
     let nobody = site.get("/work/for-node/w2").await.json();

@@ -137,7 +137,8 @@ impl<'document> Reference<'document> {
         fields.sort_by_key(|field| {
             order.iter().position(|name| *name == field.name).unwrap_or(usize::MAX)
         });
-        let rows: Vec<String> = fields.iter().map(|it| it.row(is_request, self.document)).collect();
+        let rows: Vec<String> =
+            fields.iter().map(|field| field.row(is_request, self.document)).collect();
         if rows.is_empty() {
             return;
         }
@@ -176,8 +177,11 @@ impl<'document> Reference<'document> {
             write!(text, "\n{head}\n{}\n", own.join("\n")).unwrap();
         }
         let is_own = |field: &&Field| own.iter().any(|row| name_in(row) == field.name);
-        let nested: Vec<_> =
-            fields.iter().filter(is_own).map(|it| (it.name.clone(), it.schema.clone())).collect();
+        let nested: Vec<_> = fields
+            .iter()
+            .filter(is_own)
+            .map(|field| (field.name.clone(), field.schema.clone()))
+            .collect();
         if !own.is_empty() {
             self.tables.push((call.to_owned(), rows));
         }

@@ -36,7 +36,7 @@ impl<'site> Client<'site> {
     }
 
     /// A caller who may do everything in `mail*`.
-    async fn of_mail(site: &'site TestNode) -> Self {
+    async fn from_mail(site: &'site TestNode) -> Self {
         Self::new(site, "mailer", &["work", "manage"], &["mail*"]).await
     }
 
@@ -234,7 +234,7 @@ async fn assert_confined(client: &Client<'_>, call: &str, own_token: &Value, the
     assert!(!call.contains('{') || [403, 404].contains(&reply.status), "{request}: {text}");
 
     // A refusal may repeat the names in the request.
-    let words = text.split(|letter: char| !letter.is_alphanumeric() && letter != '-');
+    let words = text.split(|character: char| !character.is_alphanumeric() && character != '-');
     for word in words.filter(|word| word.contains(FOREIGN)) {
         assert!(request.contains(word), "{request}: {text}");
     }
@@ -265,12 +265,12 @@ async fn each_route_is_forbidden_or_confined() {
             let is_confined = !FOR_ALL_QUEUES.split(' ').any(|start| path.starts_with(start));
             assert_eq!(operation["x-restricted-tokens"], is_confined, "{call}");
 
-            let wanted = operation["x-scopes"].as_array().unwrap();
+            let expected = operation["x-scopes"].as_array().unwrap();
             let has = |scope: &Value| {
                 scopes.iter().any(|own| scope == own || scope == "read" && *own == "work")
             };
-            let is_allowed =
-                wanted.is_empty() || wanted.iter().any(has) && (is_confined || queues.is_empty());
+            let is_allowed = expected.is_empty()
+                || expected.iter().any(has) && (is_confined || queues.is_empty());
             assert_eq!(client.is_admitted(&call).await, is_allowed, "{call} for {scopes:?}");
             let cell = if is_allowed { "allowed" } else { "forbidden" };
             table.entry(call.clone()).or_default().push(cell);
@@ -305,15 +305,15 @@ async fn reads_show_the_own_queues_without_their_links_to_others() {
     fill(&site, "mail").await;
     fill(&site, FOREIGN).await;
     link(&site).await;
-    let client = Client::of_mail(&site).await;
+    let client = Client::from_mail(&site).await;
 
     for job in LINKED_JOBS {
         let paths = [format!("/work/get/{job}?related=true"), format!("/work/why/{job}")];
         let mut unrestricted = String::new();
         for path in paths {
             unrestricted += &text_of(&site.get(&path).await);
-            let shown = client.get(&path).await.to_string();
-            assert!(!shown.contains(FOREIGN), "{path}: {shown}");
+            let text = client.get(&path).await.to_string();
+            assert!(!text.contains(FOREIGN), "{path}: {text}");
         }
         assert!(unrestricted.contains(FOREIGN), "there is something to hide: {unrestricted}");
     }
@@ -355,7 +355,7 @@ async fn other_queues_do_not_hide_a_problem_of_the_tokens_queue() {
         fail_next(&site, queue).await;
     }
 
-    let client = Client::of_mail(&site).await;
+    let client = Client::from_mail(&site).await;
     let is_shown =
         || async { client.get("/status").await["headline"] == "1 job of queue mail has failed" };
     eventually("the status has the own problem", is_shown).await;
@@ -369,7 +369,7 @@ async fn a_search_of_errors_does_not_spell_out_a_foreign_dependency() {
     site.call("/work/cancel", json!({"work_id": "zebra-1"})).await;
     site.ended("own").await;
 
-    let client = Client::of_mail(&site).await;
+    let client = Client::from_mail(&site).await;
     assert_eq!(client.get("/work/count?error=dependency").await["count"], 1);
     assert_eq!(client.get("/work/count?error=zeb").await["count"], 0);
 }
@@ -383,7 +383,7 @@ async fn a_read_hides_a_parent_in_another_queue() {
         site.settle("children", &claim(&site, "w", queue).await, page).await;
     }
 
-    let listed = Client::of_mail(&site).await.get("/work/list?queue=mail-children").await;
+    let listed = Client::from_mail(&site).await.get("/work/list?queue=mail-children").await;
     let parents = [0, 1].map(|index| listed["items"][index]["tags"]["quorate.parent"].clone());
     assert_eq!(parents, [Value::Null, json!("mail-parent")], "{listed}");
     assert!(!listed.to_string().contains(FOREIGN), "{listed}");
@@ -399,9 +399,9 @@ async fn events_are_about_the_own_queues() {
     let head = format!("Host: localhost\r\nAuthorization: {}", client.authorization);
     socket.write_all(format!("GET /events HTTP/1.1\r\n{head}\r\n\r\n").as_bytes()).await.unwrap();
     let mut received = Vec::new();
-    let mut read_until = async |wanted: &str| loop {
+    let mut read_until = async |expected: &str| loop {
         let text = String::from_utf8_lossy(&received).into_owned();
-        if text.contains(wanted) {
+        if text.contains(expected) {
             break text;
         }
         let count = timeout(TIMEOUT, socket.read_buf(&mut received)).await.unwrap().unwrap();
@@ -421,7 +421,7 @@ async fn nothing_moves_or_points_to_another_queue() {
     fill(&site, "mail").await;
     fill(&site, FOREIGN).await;
     link(&site).await;
-    let client = Client::of_mail(&site).await;
+    let client = Client::from_mail(&site).await;
     let before = foreign_data(&site).await;
 
     let bulk =
@@ -467,7 +467,7 @@ async fn a_retried_job_still_waits_for_its_dependency_in_another_queue() {
     fail_next(&site, FOREIGN).await;
     site.ended("report").await;
 
-    let client = Client::of_mail(&site).await;
+    let client = Client::from_mail(&site).await;
     client.ok("POST /work/retry", json!({"work_id": "report"})).await;
     assert_eq!(site.state_of("report").await, "blocked");
 
@@ -487,7 +487,7 @@ async fn a_refused_retry_does_not_name_a_lost_dependency() {
 
     let retry = json!({"work_id": "report"});
     assert!(text_of(&site.post("/work/retry", &retry.to_string()).await).contains(FOREIGN));
-    let reply = Client::of_mail(&site).await.send("POST /work/retry", &retry).await;
+    let reply = Client::from_mail(&site).await.send("POST /work/retry", &retry).await;
     assert_eq!(reply.failed(400, "invalid_argument")["field"], "ignore_dependencies");
     assert!(!text_of(&reply).contains(FOREIGN), "{}", text_of(&reply));
 }
@@ -495,7 +495,7 @@ async fn a_refused_retry_does_not_name_a_lost_dependency() {
 #[tokio::test(flavor = "multi_thread")]
 async fn no_action_on_a_parent_reaches_its_children_in_another_queue() {
     let site = start().await;
-    let client = Client::of_mail(&site).await;
+    let client = Client::from_mail(&site).await;
     site.add(json!({"work_id": "parent", "queue": "mail"})).await;
     let parent = claim(&site, "w", "mail").await;
     let children = json!({"name": "c", "total": 1, "items": [{"queue": "zebra"}]});
@@ -537,7 +537,7 @@ async fn request_ids_are_common_only_to_tokens_with_the_same_queues() {
         fail_next(&site, queue).await;
     }
     let theirs = Client::new(&site, "theirs", &["work"], &[FOREIGN]).await;
-    let ours = Client::of_mail(&site).await;
+    let ours = Client::from_mail(&site).await;
     let successor = Client::new(&site, "successor", &["work"], &["mail*"]).await;
     let retry = |queue: &str| json!({"queue": queue, "request_id": "r"});
 

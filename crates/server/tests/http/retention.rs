@@ -16,7 +16,7 @@ use crate::{
 async fn retention_is_a_setting_within_limits() {
     let site = TestNode::start().await;
     site.until_upgraded().await;
-    let periods = |shown: Value| json!([shown["retention_ms"], shown["id_retention_ms"]]);
+    let periods = |response: Value| json!([response["retention_ms"], response["id_retention_ms"]]);
     assert_eq!(periods(site.get("/retention").await.json()), json!([3_600_000, 7_200_000]));
     let set = site.put("/retention", r#"{"retention_ms":"5m"}"#).await;
     assert_eq!(periods(set.json()), json!([300_000, 600_000]));
@@ -166,7 +166,7 @@ async fn a_forgotten_dependency_is_omitted_under_an_id_that_is_safe_to_show() {
         let listed = run(token, "a", "fail", json!({"retry": false})).await;
         for (at, id) in ids.into_iter().enumerate() {
             assert!(
-                listed[at]["work_id"].as_str().is_some_and(|it| it.starts_with(id)),
+                listed[at]["work_id"].as_str().is_some_and(|work_id| work_id.starts_with(id)),
                 "{listed}"
             );
             assert_eq!(listed[at]["omitted"], true);

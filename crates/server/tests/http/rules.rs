@@ -207,8 +207,8 @@ async fn an_empty_claim_never_enters_the_log() {
     // Before the add, the log has the first configuration, the leader's first entry, the log's version and the start of the term.
     // The status changes after the acknowledgement.
     let of_the_add = json!(4);
-    let shown = async { while index().await != of_the_add {} };
-    timeout(TIMEOUT, shown).await.expect("the status shows the add");
+    let displayed = async { while index().await != of_the_add {} };
+    timeout(TIMEOUT, displayed).await.expect("the status shows the add");
     for _ in 0..3 {
         let claim = json!({"node_id": "w", "queues": ["empty"], "request_id": "r"});
         assert_eq!(site.call("/work/claim", claim).await["status"], "no_work_available");
@@ -299,11 +299,11 @@ async fn a_follower_takes_every_call_and_neither_redirects_nor_refuses() {
     }
     let follows = |site: &&TestNode| site.handle.status().raft.role == Role::Follower;
     let follower = sites.iter().find(follows).expect("two of three follow");
-    let answers = answers(follower).await;
+    let responses = answers(follower).await;
     for named in documented(follower).await {
-        assert!(answers.iter().any(|(call, _)| is_call(call, &named)), "{named} was not called");
+        assert!(responses.iter().any(|(call, _)| is_call(call, &named)), "{named} was not called");
     }
-    for (path, reply) in answers {
+    for (path, reply) in responses {
         assert!((200..300).contains(&reply.status), "{path}: {reply:?}");
         assert!(!reply.headers.contains_key("location"), "{path}: {reply:?}");
         assert_eq!(reply.headers["x-queue-node"], follower.handle.status().raft.me.label, "{path}");

@@ -107,7 +107,7 @@ async fn step_dropped_by_try_join_never_runs_after_the_refund() {
         effects.step(&job, "refund").await?;
         job.sleep("first", NAP).await?;
         job.sleep("second", NAP).await?;
-        Ok(failure.step_error().map(|it| it.step.clone()).into())
+        Ok(failure.step_error().map(|error| error.step.clone()).into())
     });
     assert_eq!(ended.await, (Ok(json!("fails")), vec!["fails", "hangs", "refund"]));
 }
@@ -126,7 +126,7 @@ async fn select_has_the_same_winner_in_every_run() {
         Ok(winner.into())
     })
     .await;
-    let winners: Vec<_> = effects.into_iter().filter(|it| it.ends_with("won")).collect();
+    let winners: Vec<_> = effects.into_iter().filter(|effect| effect.ends_with("won")).collect();
     assert_eq!(json!(winners), json!([result.unwrap()]));
 }
 
@@ -233,7 +233,10 @@ async fn mistakes_fail_the_job_even_if_it_ignores_their_errors() {
             Ok(Value::Null)
         })
         .await;
-        assert!(result.as_ref().is_err_and(|it| it.contains(mistake)), "{mistake}: {result:?}");
+        assert!(
+            result.as_ref().is_err_and(|result| result.contains(mistake)),
+            "{mistake}: {result:?}"
+        );
         assert_eq!(effects, ["first"], "{mistake}");
     }
 }
@@ -241,11 +244,11 @@ async fn mistakes_fail_the_job_even_if_it_ignores_their_errors() {
 #[tokio::test(flavor = "multi_thread")]
 async fn panic_is_the_error_of_its_step_and_floats_stay_exact() {
     let (result, _) = run(|job, _| async move {
-        let floats: Vec<f64> = (1..2000).map(|it| f64::from(it).sqrt() / 7.3e5).collect();
+        let floats: Vec<f64> = (1..2000).map(|number| f64::from(number).sqrt() / 7.3e5).collect();
         let saved = job.step("floats", || async { Ok(floats.clone()) }).await?;
         let failed =
             job.step_with_attempts::<(), _>("panics", 1, || async { panic!("boom") }).await;
-        Ok(json!([saved == floats, failed.unwrap_err().step_error().map(|it| &it.message)]))
+        Ok(json!([saved == floats, failed.unwrap_err().step_error().map(|error| &error.message)]))
     })
     .await;
     assert_eq!(result, Ok(json!([true, "panicked: boom"])));
@@ -255,7 +258,7 @@ async fn panic_is_the_error_of_its_step_and_floats_stay_exact() {
 async fn children_share_one_slot_with_their_parent() {
     let (result, _) = run(|job, _| async move {
         // The order of a `HashMap` differs between runs.
-        let fields = |count| (0..count).map(|it| (format!("key {it}"), it)).collect();
+        let fields = |count| (0..count).map(|byte| (format!("key {byte}"), byte)).collect();
         let first = job.call("one", COUNT, &fields(2)).await?;
         let items: Vec<_> = (0..30).map(fields).collect();
         Ok(json!([first, job.gather("many", COUNT, &items).await?]))

@@ -54,8 +54,8 @@ async fn a_schedule_is_paused_run_by_hand_and_deleted() {
     site.until_upgraded().await;
     let nightly = json!({"cron": "0 3 * * *", "time_zone": "Europe/Berlin"});
     set(&site, "nightly", nightly.clone()).await;
-    let shown = site.get("/schedules/nightly?times=3").await.json()["schedule"].clone();
-    assert_eq!(shown["times_ms"].as_array().unwrap().len(), 3);
+    let response = site.get("/schedules/nightly?times=3").await.json()["schedule"].clone();
+    assert_eq!(response["times_ms"].as_array().unwrap().len(), 3);
     site.done("/schedules/nightly/pause", "").await;
     let again = set(&site, "nightly", nightly).await;
     assert_eq!(

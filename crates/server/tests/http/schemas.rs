@@ -115,9 +115,9 @@ async fn answers_are_what_the_document_says() {
     assert_eq!(post("/work/add_batch", batch).await["count"], 1);
     let claim = json!({"node_id": "w", "request_id": "r"});
     let token = post("/work/claim", claim.clone()).await["work"]["token"].clone();
-    let holding = json!({"work_id": "a", "token": token});
-    post("/work/start", holding.clone()).await;
-    let beat = json!({"node_id": "w", "items": [holding, {"work_id": "x", "token": 1}]});
+    let lease = json!({"work_id": "a", "token": token});
+    post("/work/start", lease.clone()).await;
+    let beat = json!({"node_id": "w", "items": [lease, {"work_id": "x", "token": 1}]});
     post("/work/heartbeat", beat).await;
     ask("GET /work/for-node/{node_id}", "/work/for-node/w", "").await;
     let failed = json!({"work_id": "a", "token": token, "error": "no", "retry_in_ms": 1});

@@ -81,8 +81,8 @@ async fn each_share_starts_at_most_its_rate_in_a_period() {
     let site = start(settings, &["a1", "a2", "b1", "n1", "n2"]).await;
     let held = starts(&site, &["a1", "b1", "n1", "n2"]).await;
     let (subcode, text) = why(&site, "a2").await;
-    let said = "share a has used up its `share_rate`; more can start in ";
-    assert!(subcode == "share_rate" && text.starts_with(said), "{subcode} {text}");
+    let message = "share a has used up its `share_rate`; more can start in ";
+    assert!(subcode == "share_rate" && text.starts_with(message), "{subcode} {text}");
     assert!(text.ends_with(", or after `queue resume q --share a`"), "{text}");
 
     // A plain release gives nothing back, a new rate applies at once, and a period outlives its jobs.
@@ -171,7 +171,7 @@ async fn an_operator_pauses_and_resumes_one_share() {
 async fn settings_are_shown_while_they_are_set() {
     let settings = r#"{"share_max_leased": 3, "share_rate": 5, "share_rate_period_ms": "1m", "private": true, "max_jobs": 9}"#;
     let site = start(settings, &[]).await;
-    let shown = async || {
+    let display = async || {
         let mut queue = site.get("/queues/q").await.json();
         let fields = queue.as_object_mut().unwrap();
         fields.retain(|name, _| name.starts_with("share_") || name == "private");
@@ -179,12 +179,12 @@ async fn settings_are_shown_while_they_are_set() {
     };
     let all = json!({"share_max_leased": 3, "share_rate": 5, "share_rate_period_ms": 60_000, "private": true});
     assert_eq!(site.put("/queues/q", r#"{"max_leased": 1}"#).await.json()["max_jobs"], 9);
-    assert_eq!(shown().await, all);
+    assert_eq!(display().await, all);
     site.put("/queues/q", r#"{"share_rate": null}"#).await;
-    assert_eq!(shown().await, json!({"share_max_leased": 3, "private": true}));
+    assert_eq!(display().await, json!({"share_max_leased": 3, "private": true}));
     site.send("DELETE", "/queues/q", &[], b"").await;
     site.put("/queues/q", "").await;
-    assert_eq!(shown().await, json!({}));
+    assert_eq!(display().await, json!({}));
 
     for (path, body, field) in [
         ("/queues/q/pause", json!({"share": "a"}), "for_ms"),

@@ -200,7 +200,7 @@ async fn a_token_leaves_slots_for_the_waiting_calls_of_others() {
         ("POST /work/heartbeat", r#"{"node_id": "wWAIT", "items": [], "wait_ms": WAIT}"#),
     ] {
         let wait = async |token: &str, ms: u32| {
-            let [route, body] = [route, body].map(|it| it.replace("WAIT", &ms.to_string()));
+            let [route, body] = [route, body].map(|text| text.replace("WAIT", &ms.to_string()));
             send(&site, token, &route, &body, 0).await
         };
         let mut waiting = Vec::new();

@@ -58,7 +58,8 @@ async fn usage_counts_ended_jobs_and_the_time_of_their_attempts() {
     let jobs = jobs["items"].as_array().unwrap().iter();
     let attempts = jobs.flat_map(|job| job["attempts"].as_array().into_iter().flatten());
     let ms = |attempt: &Value, field: &str| attempt[field].as_u64().unwrap();
-    let held_ms: u64 = attempts.map(|it| ms(it, "ended_at_ms") - ms(it, "claimed_at_ms")).sum();
+    let held_ms: u64 =
+        attempts.map(|attempts| ms(attempts, "ended_at_ms") - ms(attempts, "claimed_at_ms")).sum();
     for (by, expected) in [
         ("queue", [("-2", 1, 1), ("mail", 2, 0)]),
         ("type", [("default", 1, 1), ("send", 2, 0)]),

@@ -136,9 +136,9 @@ async fn a_claim_gets_all_dependencies_of_many_jobs() {
     add_all(&site, &names("job", 25), &job).await;
     let claim = json!({"node_id": "w", "queues": ["q"], "max": 25, "dependencies": true});
     let claimed = site.call("/work/claim_batch", claim).await;
-    let told =
+    let reported =
         claimed["items"].as_array().unwrap().iter().map(|work| ids(&work["dependencies"]).len());
-    assert_eq!(told.collect::<Vec<_>>(), [1000; 25]);
+    assert_eq!(reported.collect::<Vec<_>>(), [1000; 25]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

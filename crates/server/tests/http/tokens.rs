@@ -128,7 +128,7 @@ async fn each_scope_allows_exactly_its_calls() {
             for (scope, token) in &tokens {
                 let headers = format!("{wrong}\r\nAuthorization: {token}");
                 let status = status_on(&mut stream, &sent, &headers).await;
-                let is_allowed = is_open || allowed.split(' ').any(|it| it == *scope);
+                let is_allowed = is_open || allowed.split(' ').any(|part| part == *scope);
                 assert_eq!(status, if is_allowed { 400 } else { 403 }, "{call} for {scope}");
             }
         }
@@ -161,8 +161,8 @@ async fn a_restricted_token_reads_the_demand_of_its_own_queue_only() {
     let token = json!({"name": "scaler", "scopes": ["admin"], "queues": ["mail"]});
     let token = format!("Bearer {}", site.call("/tokens", token).await["secret"].as_str().unwrap());
     let token = [("Authorization", &*token)];
-    let shown = site.send("GET", "/queues/mail", &token, b"").await.json();
-    assert_eq!((&shown["demand"], shown.get("dead_letters_to")), (&json!(2), None));
+    let response = site.send("GET", "/queues/mail", &token, b"").await.json();
+    assert_eq!((&response["demand"], response.get("dead_letters_to")), (&json!(2), None));
     for (method, queue) in
         [("GET", "secret"), ("GET", "none"), ("PUT", "none"), ("DELETE", "secret")]
     {

@@ -272,8 +272,8 @@ async fn a_voter_short_of_memory_refuses_adds_everywhere_and_nothing_else() {
         {
             assert!(error.contains(part), "{error}");
         }
-        let troubles = site.get("/status").await.json()["troubles"].clone();
-        let named = json!([troubles[0]["code"], troubles[0]["subject"]]);
+        let problems = site.get("/status").await.json()["troubles"].clone();
+        let named = json!([problems[0]["code"], problems[0]["subject"]]);
         assert_eq!(named, json!(["memory_short", label]));
     }
     let ready = sites[short].get("/ready").await.json()["checks"].clone();
@@ -335,8 +335,8 @@ async fn a_disk_that_others_filled_holds_up_nobody_while_a_majority_has_room() {
     let [first, second] = [1, 2].map(|next| (leader + next) % sites.len());
     gauges[first].set(0);
     let knows_it = async || {
-        let troubles = sites[leader].get("/status").await.json()["troubles"].clone();
-        troubles.as_array().unwrap().iter().any(|it| it["code"] == "disk_short").then_some(())
+        let problems = sites[leader].get("/status").await.json()["troubles"].clone();
+        problems.as_array().unwrap().iter().any(|value| value["code"] == "disk_short").then_some(())
     };
     eventually("the leader knows the full disk", knows_it).await;
     for site in &sites {

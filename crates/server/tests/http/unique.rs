@@ -166,7 +166,8 @@ async fn a_full_queue_accepts_a_merged_add_unless_its_payload_grows() {
 #[tokio::test(flavor = "multi_thread")]
 async fn bad_input_names_its_field() {
     let site = start().await;
-    let tags = |count: u8| (0..count).map(|it| (it.to_string(), json!("v"))).collect::<Map<_, _>>();
+    let tags =
+        |count: u8| (0..count).map(|byte| (byte.to_string(), json!("v"))).collect::<Map<_, _>>();
     for (more, field) in [
         (json!({"unique": ""}), "unique"),
         (json!({"unique": "é".repeat(2049)}), "unique"),

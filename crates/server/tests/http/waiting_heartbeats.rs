@@ -63,15 +63,15 @@ async fn a_waiting_heartbeat_tells_of_a_cancelled_job_at_once_at_any_node() {
         until_it_waits(site, &mut waiting, &held).await;
         let after = claimed(site, &later).await;
         site.call("/work/cancel", json!({"work_id": later})).await;
-        let told = news(&mut waiting).await;
+        let reported = news(&mut waiting).await;
         let lost =
             json!([{"work_id": later, "token": after["token"], "status": "cancel_requested"}]);
         assert_eq!(
-            (&told["lost"], &told["items"][0]["status"]),
+            (&reported["lost"], &reported["items"][0]["status"]),
             (&lost, &json!("extended")),
-            "{told}"
+            "{reported}"
         );
-        assert!(told["rev"].as_u64() > after["token"].as_u64(), "{told}");
+        assert!(reported["rev"].as_u64() > after["token"].as_u64(), "{reported}");
         site.settle("complete", &held, json!({})).await;
     }
 }
@@ -151,7 +151,7 @@ async fn a_silent_workers_job_moves_only_when_every_server_is_calm() {
     let mut waiting = attend(&sites[0], &[&held]).await;
     until_it_waits(&sites[0], &mut waiting, &held).await;
     let busy_at = Instant::now();
-    sites[1].handle.note_busy();
+    sites[1].handle.record_busy();
     drop(waiting);
     let next = sites[0].call("/work/claim", json!({"node_id": "w2", "wait_ms": WAIT_MS})).await;
     assert_eq!(next["work"]["attempt"], 2, "{next}");
@@ -167,11 +167,11 @@ async fn deaths_that_are_far_apart_in_a_long_burst_are_no_storm() {
         let held = site.call("/work/claim", json!({"node_id": worker})).await["work"].take();
         let mut waiting = attend_as(&site, worker, &[&held]).await;
         until_it_waits(&site, &mut waiting, &held).await;
-        site.handle.note_busy();
+        site.handle.record_busy();
         drop(waiting);
         for _ in 0..busy_seconds {
             sleep(Duration::from_secs(1)).await;
-            site.handle.note_busy();
+            site.handle.record_busy();
         }
     }
     for job in ["w1", "w2", "w3"] {
@@ -280,8 +280,9 @@ async fn the_machine_of_a_waiting_worker_is_probed() {
         let (server, client) = (hex(site.address), hex(client.local_addr().unwrap()));
         let table = std::fs::read_to_string("/proc/net/tcp").unwrap();
         let mut sockets = table.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
-        let socket =
-            sockets.find(|it| it[1].ends_with(&server) && it[2].ends_with(&client)).unwrap();
+        let socket = sockets
+            .find(|socket| socket[1].ends_with(&server) && socket[2].ends_with(&client))
+            .unwrap();
         // proc(5): the socket's active timer; 2 means keepalive.
         socket[5].starts_with("02:")
     };

@@ -27,8 +27,8 @@ async fn a_worker_is_shown_once_it_was_granted_a_job() {
     let listed = site.get("/workers").await.json();
     assert_eq!(listed["count"], 1, "{listed}");
     assert!(listed["rev"].is_u64(), "{listed}");
-    let shown = site.get("/workers/w1").await.json();
-    for worker in [&listed["workers"][0], &shown] {
+    let response = site.get("/workers/w1").await.json();
+    for worker in [&listed["workers"][0], &response] {
         assert_eq!((&worker["node_id"], &worker["held"]), (&json!("w1"), &json!(2)));
         assert_eq!((&worker["labels"], &worker["session"]), (&json!({"zone": "a"}), &json!(7)));
         assert_eq!(
@@ -36,7 +36,7 @@ async fn a_worker_is_shown_once_it_was_granted_a_job() {
             (&json!(false), true)
         );
     }
-    assert_eq!((&shown["rev"], shown["last_seen_at_ms"].is_u64()), (&claimed["rev"], true));
+    assert_eq!((&response["rev"], response["last_seen_at_ms"].is_u64()), (&claimed["rev"], true));
     let stale = site.get("/workers/w1?consistency=stale").await;
     assert_eq!((stale.status, &*stale.headers["x-queue-consistency"]), (200, "stale"));
 }
@@ -82,8 +82,11 @@ async fn a_draining_worker_is_told_at_its_next_heartbeat_and_gets_no_more_work()
     assert_eq!(is_to_drain(&site).await, true);
     assert_eq!(site.claim().await, Value::Null);
     let beat = json!({"node_id": "w1", "items": [{"work_id": "a", "token": held["token"]}]});
-    let told = site.call("/work/heartbeat", beat.clone()).await;
-    assert_eq!((&told["drain"], &told["items"][0]["status"]), (&json!(true), &json!("extended")));
+    let reported = site.call("/work/heartbeat", beat.clone()).await;
+    assert_eq!(
+        (&reported["drain"], &reported["items"][0]["status"]),
+        (&json!(true), &json!("extended"))
+    );
     let worker = site.get("/workers/w1").await.json();
     assert_eq!((&worker["draining"], &worker["held"]), (&json!(true), &json!(1)));
     let other = site.call("/work/claim", json!({"node_id": "w2"})).await;
@@ -148,21 +151,21 @@ async fn a_worker_is_stopped_until_it_returns() {
     let site = TestNode::start().await;
     site.until_upgraded().await;
     let stop = || site.call("/work/announce", json!({"node_id": "w", "stopped": true}));
-    let shown = async || {
+    let display = async || {
         let worker = site.get("/workers/w").await.json();
         json!([worker["concurrency"], worker["stopped"]])
     };
     stop().await;
     site.call("/work/announce", json!({"node_id": "w", "concurrency": 8})).await;
-    assert_eq!(shown().await, json!([8, null]));
+    assert_eq!(display().await, json!([8, null]));
     stop().await;
-    assert_eq!(shown().await, json!([8, true]));
+    assert_eq!(display().await, json!([8, true]));
     site.add(json!({})).await;
     claim(&site, "w").await;
-    assert_eq!(shown().await, json!([8, null]));
+    assert_eq!(display().await, json!([8, null]));
     stop().await;
     let _waiting = poll(&site, "w", "empty").await;
-    eventually("the claim waits", async || shown().await == json!([8, null])).await;
+    eventually("the claim waits", async || display().await == json!([8, null])).await;
     site.refuses("/work/announce", json!({"node_id": "w", "concurrency": 0}), "concurrency").await;
 }
 

@@ -112,15 +112,15 @@ fn counted(operation: &str) {
     }
     for round in 0..ROUNDS {
         let claim = Command::Claim(load.claim());
-        let holding = apply("claim", claim, &mut load).expect("jobs are waiting");
-        let beat = HeartbeatItem { holding: holding.clone(), lease_ms: None, progress: None };
-        let beat = Heartbeat { worker: None, items: vec![beat] };
+        let lease = apply("claim", claim, &mut load).expect("jobs are waiting");
+        let item = HeartbeatItem { lease: lease.clone(), lease_ms: None, progress: None };
+        let beat = Heartbeat { worker: None, items: vec![item] };
         apply("heartbeat", Command::Heartbeat(beat), &mut load);
         if round % 2 == 0 {
-            let complete = Complete { holding, result: None, then: Vec::new() };
+            let complete = Complete { lease, result: None, follow_ups: Vec::new() };
             apply("complete", Command::Complete(complete), &mut load);
         } else {
-            let fail = Fail { holding, error: None, retry: Retry::Backoff };
+            let fail = Fail { lease, error: None, retry: Retry::Backoff };
             apply("fail", Command::Fail(fail), &mut load);
         }
     }

@@ -147,7 +147,7 @@ impl Audit {
     }
 
     /// Whether the audit is within its limits, and each record among its kind.
-    pub(crate) fn is_sound(&self) -> bool {
+    pub(crate) fn is_valid(&self) -> bool {
         let kinds =
             [(&self.calls, AUDIT_CALLS_MAX, false), (&self.refusals, AUDIT_REFUSALS_MAX, true)];
         kinds.into_iter().all(|(records, count_max, are_refusals)| {

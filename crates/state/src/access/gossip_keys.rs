@@ -66,7 +66,7 @@ impl GossipKeys {
     }
 
     /// Whether the steps end with a single key, after at most two changes.
-    pub(crate) fn is_sound(&self) -> bool {
+    pub(crate) fn is_valid(&self) -> bool {
         let left = self.last_step.checked_sub(self.step);
         self.last_step.is_multiple_of(STEPS) && left.is_some_and(|left| left < 2 * STEPS)
     }

@@ -24,7 +24,7 @@ pub struct QueueRestriction(pub Arc<BTreeSet<QueuePattern>>);
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct RestrictedCommand {
     /// The queues.
-    pub reach: QueueRestriction,
+    pub restriction: QueueRestriction,
     /// An add, a cancel, a signal, a message, an announcement, a call of a job's holder, or since log version 10 an
     /// operation. Other commands can't be decoded.
     #[serde(deserialize_with = "restrictable_command")]
@@ -39,17 +39,17 @@ impl QueueRestriction {
 
     /// The worker that calls under this name. Tokens with the same queues have the same workers, so a token can be replaced.
     pub fn worker(&self, name: &WorkerId) -> WorkerId {
-        name.apart(chain::hash_of(self))
+        name.with_queue_hash(chain::hash_of(self))
     }
 
     /// Limits a command to these queues.
     pub fn limit(&self, command: Command) -> Command {
-        Command::Within(Box::new(RestrictedCommand { reach: self.clone(), command }))
+        Command::Restricted(Box::new(RestrictedCommand { restriction: self.clone(), command }))
     }
 
     /// A tombstone from before version 6 doesn't know its queue, so it is out of reach.
-    pub(crate) fn has_job(&self, kept: &FoundJobOrTombstone<'_>) -> bool {
-        kept.queue().is_some_and(|queue| self.has(queue))
+    pub(crate) fn has_job(&self, found: &FoundJobOrTombstone<'_>) -> bool {
+        found.queue().is_some_and(|queue| self.has(queue))
     }
 }
 
@@ -57,25 +57,25 @@ impl Command {
     /// The command without its limit to some queues.
     pub fn inner(&self) -> &Self {
         match self {
-            Self::Within(within) => &within.command,
+            Self::Restricted(within) => &within.command,
             command => command,
         }
     }
 }
 
 impl State {
-    pub(crate) fn within(
+    pub(crate) fn apply_restricted(
         &mut self,
         within: RestrictedCommand,
         changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
-        self.reach = Some(within.reach);
-        let mut result = self.carry_out(within.command, changes);
+        self.restriction = Some(within.restriction);
+        let mut result = self.apply_command(within.command, changes);
         // The first `complete` with this fencing token may have come from a token for all queues.
-        if let (Some(reach), Ok(CommandReply::Completed { then, .. })) =
-            (self.reach.take(), &mut result)
+        if let (Some(restriction), Ok(CommandReply::Completed { follow_ups, .. })) =
+            (self.restriction.take(), &mut result)
         {
-            then.retain(|job| reach.has(&job.queue));
+            follow_ups.retain(|job| restriction.has(&job.queue));
         }
         result
     }
@@ -83,34 +83,34 @@ impl State {
     /// A dead letter that has moved out of a token's reach. The token may repeat its calls, and sees the job as failed.
     pub(crate) fn find_moved(
         &self,
-        reach: &QueueRestriction,
+        restriction: &QueueRestriction,
         id: &JobId,
     ) -> Option<FoundJobOrTombstone<'_>> {
-        self.find_anywhere(id).filter(|kept| {
+        self.find_anywhere(id).filter(|found| {
             let is_forgotten =
-                matches!(kept, FoundJobOrTombstone::Job(job) if self.has_reusable_id(job));
-            !is_forgotten && self.has_moved_from(kept, None, |queue| reach.has(queue))
+                matches!(found, FoundJobOrTombstone::Job(job) if self.has_reusable_id(job));
+            !is_forgotten && self.has_moved_from(found, None, |queue| restriction.has(queue))
         })
     }
 
     /// Like [`State::find`], but includes the dead letters that have moved out of the current command's reach.
     #[inline]
     pub(crate) fn find_or_moved(&self, id: &JobId) -> Option<FoundJobOrTombstone<'_>> {
-        match &self.reach {
+        match &self.restriction {
             None => self.find_anywhere(id),
-            Some(reach) => self.find(id).or_else(|| self.find_moved(reach, id)),
+            Some(restriction) => self.find(id).or_else(|| self.find_moved(restriction, id)),
         }
     }
 
     /// Checks that a new job is for a queue within reach, and that no job out of reach has its id.
-    pub(crate) fn check_reach(&self, index: u32, job: &NewJob) -> Result<(), Rejection> {
-        let Some(reach) = &self.reach else { return Ok(()) };
-        if !reach.has(&job.queue) {
+    pub(crate) fn check_job_restriction(&self, index: u32, job: &NewJob) -> Result<(), Rejection> {
+        let Some(restriction) = &self.restriction else { return Ok(()) };
+        if !restriction.has(&job.queue) {
             let reason = "isn't a queue of the access token".into();
             return Err(Rejection::Invalid { index, field: "queue".into(), reason });
         }
-        if self.find_anywhere(&job.id).is_some_and(|kept| !reach.has_job(&kept))
-            && self.find_moved(reach, &job.id).is_none()
+        if self.find_anywhere(&job.id).is_some_and(|found| !restriction.has_job(&found))
+            && self.find_moved(restriction, &job.id).is_none()
         {
             return Err(Rejection::JobIdConflict { job: job.id.clone(), index });
         }
@@ -136,28 +136,28 @@ fn restrictable_command<'de, D: Deserializer<'de>>(source: D) -> Result<Command,
         Cancel(Cancel),
         Operate(Operation),
         WorkerDown(ForbiddenCommand),
-        Switch(ForbiddenCommand),
-        TakeOver(ForbiddenCommand),
-        AddWith(AddWithConditions),
-        ClaimWith(ForbiddenCommand),
-        CompleteWith(Box<CompleteWithConditions>),
-        Fire(ForbiddenCommand),
-        MakeRoom(ForbiddenCommand),
-        Within(ForbiddenCommand),
+        SwitchVersion(ForbiddenCommand),
+        BeginTerm(ForbiddenCommand),
+        AddWithConditions(AddWithConditions),
+        ClaimWithCapacity(ForbiddenCommand),
+        CompleteWithConditions(Box<CompleteWithConditions>),
+        FireSchedule(ForbiddenCommand),
+        EvictFinishedJobs(ForbiddenCommand),
+        Restricted(ForbiddenCommand),
         AddUnique(Box<AddUnique>),
         CompleteUnique(Box<CompleteUnique>),
         PauseShare(PauseShare),
-        AddTo(Box<AddToExistingQueue>),
+        AddToExistingQueue(Box<AddToExistingQueue>),
         SetLease(SetLease),
-        CancelLate(CancelByToken),
-        ReleaseWith(Box<ReleaseWithDetails>),
+        CancelByToken(CancelByToken),
+        ReleaseWithDetails(Box<ReleaseWithDetails>),
         SetShortage(ForbiddenCommand),
         Save(Box<Save>),
         Wait(Box<Wait>),
         Signal(Box<Signal>),
-        SignalWith { signal: Box<Signal>, digest: u64 },
-        WaitWith(Box<WorkflowWait>),
-        Send(Box<SendMessage>),
+        SignalWithDigest { signal: Box<Signal>, digest: u64 },
+        WorkflowWait(Box<WorkflowWait>),
+        SendMessage(Box<SendMessage>),
         Restart(Box<Restart>),
         MarkAttempt(LeaseRef, AttemptMark),
         Announce(Announcement),
@@ -169,39 +169,41 @@ fn restrictable_command<'de, D: Deserializer<'de>>(source: D) -> Result<Command,
     }
 
     Ok(match RestrictedCommandDef::deserialize(source)? {
-        RestrictedCommandDef::Add(it) => Command::Add(it),
-        RestrictedCommandDef::Start(it) => Command::Start(it),
-        RestrictedCommandDef::Heartbeat(it) => Command::Heartbeat(it),
-        RestrictedCommandDef::Complete(it) => Command::Complete(it),
-        RestrictedCommandDef::Fail(it) => Command::Fail(it),
-        RestrictedCommandDef::Release(it) => Command::Release(it),
-        RestrictedCommandDef::Cancel(it) => Command::Cancel(it),
+        RestrictedCommandDef::Add(add) => Command::Add(add),
+        RestrictedCommandDef::Start(lease) => Command::Start(lease),
+        RestrictedCommandDef::Heartbeat(heartbeat) => Command::Heartbeat(heartbeat),
+        RestrictedCommandDef::Complete(complete) => Command::Complete(complete),
+        RestrictedCommandDef::Fail(fail) => Command::Fail(fail),
+        RestrictedCommandDef::Release(release) => Command::Release(release),
+        RestrictedCommandDef::Cancel(cancel) => Command::Cancel(cancel),
         RestrictedCommandDef::Operate(operation) => Command::Operate(operation),
-        RestrictedCommandDef::AddWith(it) => Command::AddWith(it),
-        RestrictedCommandDef::CompleteWith(it) => Command::CompleteWith(it),
-        RestrictedCommandDef::AddUnique(it) => Command::AddUnique(it),
-        RestrictedCommandDef::CompleteUnique(it) => Command::CompleteUnique(it),
-        RestrictedCommandDef::PauseShare(it) => Command::PauseShare(it),
-        RestrictedCommandDef::AddTo(it) => Command::AddTo(it),
-        RestrictedCommandDef::SetLease(it) => Command::SetLease(it),
-        RestrictedCommandDef::CancelLate(it) => Command::CancelLate(it),
-        RestrictedCommandDef::ReleaseWith(it) => Command::ReleaseWith(it),
-        RestrictedCommandDef::Save(it) => Command::Save(it),
-        RestrictedCommandDef::Wait(it) => Command::Wait(it),
-        RestrictedCommandDef::Signal(it) => Command::Signal(it),
-        RestrictedCommandDef::SignalWith { signal, digest } => {
-            Command::SignalWith { signal, digest }
+        RestrictedCommandDef::AddWithConditions(add) => Command::AddWithConditions(add),
+        RestrictedCommandDef::CompleteWithConditions(complete) => {
+            Command::CompleteWithConditions(complete)
         }
-        RestrictedCommandDef::WaitWith(it) => Command::WaitWith(it),
-        RestrictedCommandDef::Send(it) => Command::Send(it),
-        RestrictedCommandDef::Restart(it) => Command::Restart(it),
-        RestrictedCommandDef::MarkAttempt(holding, mark) => Command::MarkAttempt(holding, mark),
-        RestrictedCommandDef::Announce(it) => Command::Announce(it),
-        RestrictedCommandDef::AddChildren(it) => Command::AddChildren(it),
-        RestrictedCommandDef::Proceed(it) => Command::Proceed(it),
+        RestrictedCommandDef::AddUnique(add) => Command::AddUnique(add),
+        RestrictedCommandDef::CompleteUnique(complete) => Command::CompleteUnique(complete),
+        RestrictedCommandDef::PauseShare(pause) => Command::PauseShare(pause),
+        RestrictedCommandDef::AddToExistingQueue(add) => Command::AddToExistingQueue(add),
+        RestrictedCommandDef::SetLease(set_lease) => Command::SetLease(set_lease),
+        RestrictedCommandDef::CancelByToken(cancel) => Command::CancelByToken(cancel),
+        RestrictedCommandDef::ReleaseWithDetails(release) => Command::ReleaseWithDetails(release),
+        RestrictedCommandDef::Save(save) => Command::Save(save),
+        RestrictedCommandDef::Wait(wait) => Command::Wait(wait),
+        RestrictedCommandDef::Signal(signal) => Command::Signal(signal),
+        RestrictedCommandDef::SignalWithDigest { signal, digest } => {
+            Command::SignalWithDigest { signal, digest }
+        }
+        RestrictedCommandDef::WorkflowWait(wait) => Command::WorkflowWait(wait),
+        RestrictedCommandDef::SendMessage(message) => Command::SendMessage(message),
+        RestrictedCommandDef::Restart(restart) => Command::Restart(restart),
+        RestrictedCommandDef::MarkAttempt(lease, mark) => Command::MarkAttempt(lease, mark),
+        RestrictedCommandDef::Announce(announcement) => Command::Announce(announcement),
+        RestrictedCommandDef::AddChildren(page) => Command::AddChildren(page),
+        RestrictedCommandDef::Proceed(proceed) => Command::Proceed(proceed),
         RestrictedCommandDef::OperateIf(operation, expected) => {
             Command::OperateIf(operation, expected)
         }
-        RestrictedCommandDef::PauseQueue(it) => Command::PauseQueue(it),
+        RestrictedCommandDef::PauseQueue(pause) => Command::PauseQueue(pause),
     })
 }

@@ -164,7 +164,11 @@ impl State {
     }
 
     /// Notes that a token was used, unless it has ended. Like the audit, this doesn't change the revision.
-    pub(crate) fn note_token_use(&mut self, secret: &SecretHash, is_exposed: bool) -> CommandReply {
+    pub(crate) fn record_token_use(
+        &mut self,
+        secret: &SecretHash,
+        is_exposed: bool,
+    ) -> CommandReply {
         if let Some(token) = self.access.token_of(secret) {
             let (last_used_at, is_exposed) = (Some(self.wall), is_exposed || token.is_exposed);
             self.store_token(TokenRecord { last_used_at, is_exposed, ..TokenRecord::clone(token) });

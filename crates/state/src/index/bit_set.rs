@@ -28,7 +28,7 @@ struct Word {
 }
 
 impl Word {
-    fn of((index, bits): (u64, u64)) -> Self {
+    fn new((index, bits): (u64, u64)) -> Self {
         Self { index, bits }
     }
 
@@ -109,10 +109,10 @@ impl SparseBitSet {
 
     fn remove_word(&mut self, position: u64) {
         if position == self.low.index {
-            let next = self.between.pop_first().map(Word::of);
+            let next = self.between.pop_first().map(Word::new);
             self.low = next.unwrap_or_else(|| std::mem::take(&mut self.high));
         } else if position == self.high.index {
-            self.high = self.between.pop_last().map(Word::of).unwrap_or_default();
+            self.high = self.between.pop_last().map(Word::new).unwrap_or_default();
         } else {
             self.between.remove(&position);
         }
@@ -128,7 +128,7 @@ impl SparseBitSet {
 
     /// The words in ascending order. Those at the ends may be empty.
     fn words(&self) -> impl DoubleEndedIterator<Item = Word> {
-        let between = self.between.iter().map(|(position, bits)| Word::of((*position, *bits)));
+        let between = self.between.iter().map(|(position, bits)| Word::new((*position, *bits)));
         [self.low].into_iter().chain(between).chain([self.high])
     }
 

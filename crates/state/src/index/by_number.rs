@@ -67,7 +67,7 @@ impl<'map> StoredJob<'map> {
     }
 
     /// `None` for a packed job, which is completed.
-    pub(crate) fn whole(self) -> Option<&'map Arc<Job>> {
+    pub(crate) fn unpacked(self) -> Option<&'map Arc<Job>> {
         match self {
             Self::Whole(job) => Some(job),
             Self::Packed(..) => None,
@@ -89,7 +89,7 @@ impl<'map> StoredJob<'map> {
     }
 
     pub(crate) fn state(self) -> JobState {
-        self.whole().map_or(JobState::Completed, |job| job.state())
+        self.unpacked().map_or(JobState::Completed, |job| job.state())
     }
 
     pub(crate) fn number(self) -> JobNumber {
@@ -123,7 +123,8 @@ impl JobMap {
     }
 
     pub(crate) fn stored(&self, number: JobNumber) -> Option<StoredJob<'_>> {
-        let (mut node, mut shift) = (self.reaches(number).then_some(&*self.root)?, self.shift);
+        let (mut node, mut shift) =
+            (self.is_deep_enough_for(number).then_some(&*self.root)?, self.shift);
         loop {
             match node {
                 TrieNode::Leaf(leaf) => return leaf.get(number),
@@ -135,7 +136,7 @@ impl JobMap {
 
     /// A packed job stays unpacked until [`JobMap::pack_edited`].
     pub(crate) fn get_mut(&mut self, number: JobNumber) -> Option<&mut Arc<Job>> {
-        let root = self.reaches(number).then_some(&mut self.root)?;
+        let root = self.is_deep_enough_for(number).then_some(&mut self.root)?;
         let leaf = leaf_mut(root, self.shift, number)?;
         let digit = digit(number, 0);
         if let Some(packed) = leaf.packed.remove(digit) {
@@ -150,7 +151,7 @@ impl JobMap {
     }
 
     /// Notes that an edit has completed a job.
-    pub(crate) fn note_completed(&mut self, number: JobNumber) {
+    pub(crate) fn record_completed(&mut self, number: JobNumber) {
         self.edited.push(number);
     }
 
@@ -164,8 +165,9 @@ impl JobMap {
     /// Packs the edited jobs that can be packed. [`crate::State::weight`] counts on that.
     pub(crate) fn pack_edited(&mut self) {
         while let Some(number) = self.edited.pop() {
-            let job = self.stored(number).and_then(StoredJob::whole);
-            if let Some(packed) = job.and_then(|job| PackableJob::of(job)).map(|job| job.pack())
+            let job = self.stored(number).and_then(StoredJob::unpacked);
+            if let Some(packed) =
+                job.and_then(|job| PackableJob::from_job(job)).map(|job| job.pack())
                 && let Some(leaf) = leaf_mut(&mut self.root, self.shift, number)
             {
                 leaf.whole.remove(digit(number, 0));
@@ -177,7 +179,7 @@ impl JobMap {
 
     /// Returns the job that had this number before, if any.
     pub(crate) fn insert(&mut self, number: JobNumber, job: Arc<Job>) -> Option<Arc<Job>> {
-        while !self.reaches(number) {
+        while !self.is_deep_enough_for(number) {
             let mut nodes = SparseArray64::default();
             if self.len > 0 {
                 nodes.insert(0, Arc::clone(&self.root));
@@ -191,7 +193,7 @@ impl JobMap {
             match Arc::make_mut(node) {
                 TrieNode::Leaf(leaf) => {
                     let before = leaf.remove(number);
-                    match PackableJob::of(&job) {
+                    match PackableJob::from_job(&job) {
                         Some(packable) => leaf.packed.insert(digit, packable.pack()),
                         None => leaf.whole.insert(digit, job),
                     }
@@ -210,7 +212,7 @@ impl JobMap {
     }
 
     pub(crate) fn remove(&mut self, number: JobNumber) -> Option<Arc<Job>> {
-        let root = self.reaches(number).then_some(&mut self.root)?;
+        let root = self.is_deep_enough_for(number).then_some(&mut self.root)?;
         let job = Arc::make_mut(root).remove(number, self.shift)?;
         self.len -= 1;
         Some(job)
@@ -223,7 +225,7 @@ impl JobMap {
 
     /// The jobs that aren't packed, which include all unfinished ones.
     pub(crate) fn whole_jobs(&self) -> impl Iterator<Item = &Arc<Job>> {
-        self.after(Bound::Unbounded).filter_map(StoredJob::whole)
+        self.after(Bound::Unbounded).filter_map(StoredJob::unpacked)
     }
 
     /// The jobs after this bound, in the order of their numbers.
@@ -256,7 +258,7 @@ impl JobMap {
     }
 
     /// Whether the tree is high enough for this number.
-    fn reaches(&self, number: JobNumber) -> bool {
+    fn is_deep_enough_for(&self, number: JobNumber) -> bool {
         number.0 >> self.shift >> BITS == 0
     }
 }
@@ -307,10 +309,10 @@ impl TrieNode {
         from: u64,
         direction: Direction,
     ) -> Option<(u64, &Leaf)> {
-        let (own, wanted) = (first >> shift >> BITS, from >> shift >> BITS);
+        let (own, target) = (first >> shift >> BITS, from >> shift >> BITS);
         let is_passed = match direction {
-            Direction::Up => own < wanted,
-            Direction::Down => own > wanted,
+            Direction::Up => own < target,
+            Direction::Down => own > target,
         };
         match self {
             _ if is_passed => None,
@@ -320,7 +322,7 @@ impl TrieNode {
                     let node = nodes.get(digit)?;
                     node.leaf_from(first | u64::from(digit) << shift, shift - BITS, from, direction)
                 };
-                let start = (own == wanted).then(|| digit(JobNumber(from), shift));
+                let start = (own == target).then(|| digit(JobNumber(from), shift));
                 match direction {
                     Direction::Up => (start.unwrap_or(0)..u64::BITS).find_map(below),
                     Direction::Down => (0..=start.unwrap_or(u64::BITS - 1)).rev().find_map(below),
@@ -407,13 +409,13 @@ mod tests {
 
     #[test]
     fn jobs_behave_like_an_ordinary_map_and_a_clone_stays_as_it_was() {
-        let mut bench = Fixture::new();
-        bench.add(job("a")).unwrap();
-        let waiting = bench.state.job_numbered(JobNumber(0)).into_owned();
-        let grant = bench.claim();
-        bench.complete(&grant).unwrap();
-        let completed = bench.state.job_numbered(JobNumber(0)).into_owned();
-        assert!(PackableJob::of(&completed).is_some());
+        let mut fixture = Fixture::new();
+        fixture.add(job("a")).unwrap();
+        let waiting = fixture.state.job_by_number(JobNumber(0)).into_owned();
+        let grant = fixture.claim();
+        fixture.complete(&grant).unwrap();
+        let completed = fixture.state.job_by_number(JobNumber(0)).into_owned();
+        assert!(PackableJob::from_job(&completed).is_some());
 
         let mut random = StdRng::seed_from_u64(1);
         let (mut jobs, mut model) = (JobMap::default(), BTreeSet::new());

@@ -126,7 +126,7 @@ impl State {
 
     /// Adds a set without rows.
     pub(crate) fn insert_set(&mut self, parent: JobNumber, is_batch: bool, set: ChildSet) {
-        let attributes = &self.job_numbered(parent).attributes;
+        let attributes = &self.job_by_number(parent).attributes;
         let kind = (attributes.queue.clone(), attributes.work_type.clone());
         let family = Arc::make_mut(self.families.entry(parent).or_insert_with(|| {
             let family = Family { is_batch, kind, sets: Vec::new() };

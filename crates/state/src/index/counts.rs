@@ -54,7 +54,7 @@ const FIRST_TERMINAL: usize = JobState::Completed as usize;
 pub(crate) struct StateCounts([u64; STATES.len()]);
 
 impl StateCounts {
-    pub(crate) fn of(&self, state: JobState) -> u64 {
+    pub(crate) fn get(&self, state: JobState) -> u64 {
         self.0[state as usize]
     }
 
@@ -63,8 +63,8 @@ impl StateCounts {
     }
 
     /// Returns the counts that aren't 0.
-    pub(crate) fn present(&self) -> BTreeMap<JobState, u64> {
-        let all = STATES.into_iter().map(|state| (state, self.of(state)));
+    pub(crate) fn nonzero(&self) -> BTreeMap<JobState, u64> {
+        let all = STATES.into_iter().map(|state| (state, self.get(state)));
         all.filter(|of_state| of_state.1 > 0).collect()
     }
 
@@ -75,7 +75,7 @@ impl StateCounts {
 
     /// Returns the number of leased jobs.
     pub(crate) fn leased(&self) -> u64 {
-        self.of(JobState::Claimed) + self.of(JobState::Running)
+        self.get(JobState::Claimed) + self.get(JobState::Running)
     }
 
     fn raise(&mut self, state: JobState) {
@@ -196,13 +196,14 @@ impl Counts {
         queue: &QueueName,
         count: usize,
     ) -> impl Iterator<Item = JobNumber> {
-        let parts =
-            self.queues.get(queue).map(|it| [&it.unfinished.pending, &it.unfinished.others]);
-        parts.into_iter().flatten().flat_map(move |it| it.descending().take(count)).map(JobNumber)
+        let parts = self.queues.get(queue).map(|queue_counts| {
+            [&queue_counts.unfinished.pending, &queue_counts.unfinished.others]
+        });
+        parts.into_iter().flatten().flat_map(move |set| set.descending().take(count)).map(JobNumber)
     }
 
     /// Returns the counts of a queue by state, all 0 if the queue has no jobs.
-    pub(crate) fn of(&self, queue: &QueueName) -> StateCounts {
+    pub(crate) fn get(&self, queue: &QueueName) -> StateCounts {
         self.queues.get(queue).map_or_else(StateCounts::default, |queue| queue.by_state)
     }
 

@@ -49,7 +49,9 @@ impl<Item: Ord + Copy + Default> DenseSet<Item> {
     pub(crate) fn between(&self, low: Item, high: Item) -> impl Iterator<Item = Item> {
         let chunks = self.0.range(..=high).rev().map(|(_, chunk)| chunk);
         chunks
-            .flat_map(move |chunk| chunk[..chunk.partition_point(|it| *it <= high)].iter().rev())
+            .flat_map(move |chunk| {
+                chunk[..chunk.partition_point(|item| *item <= high)].iter().rev()
+            })
             .copied()
             .take_while(move |item| *item >= low)
     }

@@ -27,7 +27,7 @@ impl fmt::Debug for DeferredDrops {
 
 impl DeferredDrops {
     /// Each step of `pieces` frees a little.
-    pub(crate) fn throw(&mut self, pieces: impl Iterator<Item = ()> + Send + Sync + 'static) {
+    pub(crate) fn push(&mut self, pieces: impl Iterator<Item = ()> + Send + Sync + 'static) {
         self.0.push(Box::new(pieces));
     }
 
@@ -52,7 +52,7 @@ mod tests {
     fn each_sweep_frees_a_limited_part() {
         let (piece, mut garbage) = (Arc::new(()), DeferredDrops::default());
         for _ in 0..2 {
-            garbage.throw(vec![Arc::clone(&piece); 3_000].into_iter().map(drop));
+            garbage.push(vec![Arc::clone(&piece); 3_000].into_iter().map(drop));
         }
         garbage.sweep();
         assert_eq!(Arc::strong_count(&piece) - 1, 2_001);

@@ -120,7 +120,7 @@ impl Groups {
     }
 
     /// Undoes one [`Groups::hold`].
-    pub(crate) fn unhold(&mut self, line: &FifoKey, cancelled: &JobId) {
+    pub(crate) fn release_hold(&mut self, line: &FifoKey, cancelled: &JobId) {
         let Some(holds) = self.held.get_mut(line) else { return };
         match holds.get_mut(cancelled) {
             Some(count) if *count > 1 => *count -= 1,

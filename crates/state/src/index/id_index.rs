@@ -28,27 +28,27 @@ pub(crate) struct IdIndex {
 
 impl IdIndex {
     /// Returns the locations that may belong to this id. The caller must compare the ids there. A location may be empty.
-    pub(crate) fn of(&self, id: &JobId) -> impl Iterator<Item = JobOrTombstoneNumber> {
-        self.of_key(key(id))
+    pub(crate) fn candidates(&self, id: &JobId) -> impl Iterator<Item = JobOrTombstoneNumber> {
+        self.get_by_key(key(id))
     }
 
-    fn of_key(&self, key: u64) -> impl Iterator<Item = JobOrTombstoneNumber> {
-        let jobs = self.jobs.of(key).map(job_location);
-        jobs.chain(self.tombstones.of(key).map(tombstone_location))
+    fn get_by_key(&self, key: u64) -> impl Iterator<Item = JobOrTombstoneNumber> {
+        let jobs = self.jobs.get(key).map(job_location);
+        jobs.chain(self.tombstones.get(key).map(tombstone_location))
     }
 
-    /// Returns the first result of `pick` for the locations of [`IdIndex::of`].
+    /// Returns the first result of `pick` for the locations of [`IdIndex::candidates`].
     pub(crate) fn find<T>(
         &self,
         id: &JobId,
         pick: impl Fn(JobOrTombstoneNumber) -> Option<T>,
     ) -> Option<T> {
         let key = key(id);
-        let job = self.jobs.of(key).map(job_location).find_map(&pick);
+        let job = self.jobs.get(key).map(job_location).find_map(&pick);
         if job.is_some() || self.tombstones.is_empty() {
             return job;
         }
-        self.tombstones.of(key).map(tombstone_location).find_map(&pick)
+        self.tombstones.get(key).map(tombstone_location).find_map(&pick)
     }
 
     pub(crate) fn insert_job(&mut self, id: &JobId, number: JobNumber) {
@@ -72,7 +72,7 @@ impl IdIndex {
         let mut previous = None;
         let repeated = self.sorted_keys().filter(|key| previous.replace(*key) == Some(*key));
         let shared: BTreeSet<u64> = repeated.collect();
-        shared.into_iter().flat_map(|key| self.of_key(key))
+        shared.into_iter().flat_map(|key| self.get_by_key(key))
     }
 
     /// The keys of all jobs and tombstones. It copies none, because a restore calls it when memory is shortest.
@@ -115,7 +115,7 @@ struct Entry {
 
 impl NumbersByKey {
     /// The numbers with this key. If there are several upper halves, it also returns numbers that were never inserted.
-    fn of(&self, key: u64) -> impl Iterator<Item = u64> {
+    fn get(&self, key: u64) -> impl Iterator<Item = u64> {
         let first = Entry { key, lower_half: 0 };
         let last = Entry { key, lower_half: u32::MAX };
         self.entries.between(first, last).flat_map(|entry| {
@@ -168,21 +168,21 @@ mod tests {
 
     #[test]
     fn ids_with_a_common_prefix_have_separate_places() {
-        let mut places = IdIndex::default();
+        let mut id_index = IdIndex::default();
         let ids = ["abcdefgh", "abcdefgh1", "abcdefgh2"].map(|id| JobId::parse(id).unwrap());
         let at = [
             JobOrTombstoneNumber::Job(JobNumber(7)),
             JobOrTombstoneNumber::Tombstone(TombstoneNumber(7)),
             JobOrTombstoneNumber::Job(JobNumber(0)),
         ];
-        places.insert_job(&ids[0], JobNumber(7));
-        places.insert_tombstone(&ids[1], TombstoneNumber(7));
-        places.insert_job(&ids[2], JobNumber(0));
+        id_index.insert_job(&ids[0], JobNumber(7));
+        id_index.insert_tombstone(&ids[1], TombstoneNumber(7));
+        id_index.insert_job(&ids[2], JobNumber(0));
         for (id, position) in ids.iter().zip(at) {
-            assert_eq!(places.of(id).collect::<Vec<_>>(), [position]);
+            assert_eq!(id_index.candidates(id).collect::<Vec<_>>(), [position]);
         }
-        places.remove_tombstone(&ids[1], TombstoneNumber(7));
-        assert_eq!((places.of(&ids[1]).count(), places.len()), (0, 2));
+        id_index.remove_tombstone(&ids[1], TombstoneNumber(7));
+        assert_eq!((id_index.candidates(&ids[1]).count(), id_index.len()), (0, 2));
     }
 
     #[test]
@@ -195,41 +195,44 @@ mod tests {
         let (twins, numbers) = (twins.unwrap(), [3, 4].map(JobNumber));
         let at = numbers.map(JobOrTombstoneNumber::Job);
         for gone in [0, 1] {
-            let mut places = IdIndex::default();
-            places.insert_job(&twins[1], numbers[1]);
-            places.insert_job(&twins[0], numbers[0]);
-            assert_eq!(places.of(&twins[0]).collect::<Vec<_>>(), [at[1], at[0]]);
-            assert_eq!(places.with_shared_keys().collect::<Vec<_>>(), [at[1], at[0]]);
-            places.remove_job(&twins[gone], numbers[gone]);
-            assert_eq!(places.of(&twins[0]).collect::<Vec<_>>(), [at[1 - gone]]);
-            assert_eq!((places.len(), places.with_shared_keys().count()), (1, 0));
+            let mut ids = IdIndex::default();
+            ids.insert_job(&twins[1], numbers[1]);
+            ids.insert_job(&twins[0], numbers[0]);
+            assert_eq!(ids.candidates(&twins[0]).collect::<Vec<_>>(), [at[1], at[0]]);
+            assert_eq!(ids.with_shared_keys().collect::<Vec<_>>(), [at[1], at[0]]);
+            ids.remove_job(&twins[gone], numbers[gone]);
+            assert_eq!(ids.candidates(&twins[0]).collect::<Vec<_>>(), [at[1 - gone]]);
+            assert_eq!((ids.len(), ids.with_shared_keys().count()), (1, 0));
         }
     }
 
     #[test]
     fn a_job_and_a_tombstone_with_one_key_are_reported_among_others() {
-        let mut places = IdIndex::default();
+        let mut ids = IdIndex::default();
         let id = |number: u64| JobId::parse(&format!("j{number}")).unwrap();
         for number in 0..200 {
-            places.insert_job(&id(number), JobNumber(number));
-            places.insert_tombstone(&id(number + 199), TombstoneNumber(number));
+            ids.insert_job(&id(number), JobNumber(number));
+            ids.insert_tombstone(&id(number + 199), TombstoneNumber(number));
         }
-        let shared: Vec<_> = places.with_shared_keys().collect();
+        let shared: Vec<_> = ids.with_shared_keys().collect();
         assert_eq!(shared, [job_location(199), tombstone_location(0)]);
     }
 
     #[test]
     fn tombstones_are_found_after_billions_of_others() {
-        let mut places = IdIndex::default();
+        let mut ids = IdIndex::default();
         let tombstones = [5, (1 << 32) + 5, 9 << 32]
             .map(|number| (JobId::parse(&format!("j{number}")).unwrap(), TombstoneNumber(number)));
         for (id, number) in &tombstones {
-            places.insert_tombstone(id, *number);
+            ids.insert_tombstone(id, *number);
         }
         for (id, number) in &tombstones {
-            assert!(places.of(id).any(|it| it == JobOrTombstoneNumber::Tombstone(*number)));
-            places.remove_tombstone(id, *number);
+            assert!(
+                ids.candidates(id)
+                    .any(|location| location == JobOrTombstoneNumber::Tombstone(*number))
+            );
+            ids.remove_tombstone(id, *number);
         }
-        assert_eq!(places, IdIndex::default());
+        assert_eq!(ids, IdIndex::default());
     }
 }

@@ -41,26 +41,26 @@ use crate::{
     workers::{session::SessionLeaseIndex, worker::LastSeenIndex},
 };
 
-/// All indexes. They are never stored: [`Indexes::of`] rebuilds them, and `invariants` compares them with a rebuilt
+/// All indexes. They are never stored: [`Indexes::from_state`] rebuilds them, and `invariants` compares them with a rebuilt
 /// copy.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Indexes {
-    pub(crate) places: IdIndex,
+    pub(crate) ids: IdIndex,
     pub(crate) ready: ReadyJobs,
     pub(crate) timers: Timers,
     pub(crate) counts: Counts,
     pub(crate) dependents: Dependents,
     pub(crate) children: ChildIndex,
     pub(crate) groups: Groups,
-    pub(crate) bounds: LimitedQueues,
-    pub(crate) memories: OperationExpiries,
+    pub(crate) limited_queues: LimitedQueues,
+    pub(crate) operation_expiries: OperationExpiries,
     pub(crate) last_seen: LastSeenIndex,
     /// The leased jobs of each worker, oldest grant first.
-    pub(crate) holders: BTreeMap<WorkerId, BTreeSet<(Token, JobNumber)>>,
+    pub(crate) jobs_by_holder: BTreeMap<WorkerId, BTreeSet<(Token, JobNumber)>>,
     pub(crate) sessions: SessionLeaseIndex,
     pub(crate) loads: WorkerLoads,
     pub(crate) distinct_needs: DistinctNeeds,
-    pub(crate) needed: DependentCounts,
+    pub(crate) dependent_counts: DependentCounts,
     pub(crate) unfinished_runs: UnfinishedJobsBySchedule,
     pub(crate) uniques: UniqueIndex,
     pub(crate) share_loads: ShareLoads,
@@ -81,7 +81,7 @@ pub(crate) struct Indexes {
     pub(crate) stored_bytes: u64,
     /// The number of unfinished jobs that have had no attempt.
     pub(crate) untried: usize,
-    pub(crate) garbage: DeferredDrops,
+    pub(crate) deferred_drops: DeferredDrops,
 }
 
 /// The attributes with which a job was indexed before a change, except its dependencies and its group.
@@ -115,12 +115,12 @@ fn evictable(state: JobState, size: StateFootprint, job: &Job) -> StateFootprint
 
 impl Indexes {
     /// Builds the indexes of a state.
-    pub(crate) fn of(state: &State) -> Self {
+    pub(crate) fn from_state(state: &State) -> Self {
         let mut indexes = Self::default();
         indexes.dependents.version = state.version;
-        indexes.ready.follow_on(&state.indexes.ready);
+        indexes.ready.copy_underived_parts(&state.indexes.ready);
         for queue in state.queues.values() {
-            indexes.bounds.enter(queue);
+            indexes.limited_queues.enter(queue);
             indexes.size += queue.weigh();
         }
         for run in state.cancelled_runs.values() {
@@ -133,10 +133,10 @@ impl Indexes {
             indexes.add(&job, state.queues.get(&job.attributes.queue));
         }
         for (number, tombstone) in state.tombstones.iter() {
-            indexes.places.insert_tombstone(&tombstone.id, number);
+            indexes.ids.insert_tombstone(&tombstone.id, number);
         }
-        indexes.size += state.remains.values().map(RetainedResult::weigh).sum();
-        indexes.evictable += state.remains.values().map(RetainedResult::weigh).sum();
+        indexes.size += state.retained_results.values().map(RetainedResult::weigh).sum();
+        indexes.evictable += state.retained_results.values().map(RetainedResult::weigh).sum();
         indexes.size += state.lost_dependencies.keys().map(lost_dependency).sum();
         indexes.size += state.schedules.values().map(Schedule::weigh).sum();
         indexes.size += state.access.tokens().map(TokenRecord::weigh).sum();
@@ -157,11 +157,11 @@ impl Indexes {
             indexes.size += worker.weigh();
             indexes.sessions.follow(&worker.id, worker.session);
         }
-        for remembered in state.memory.values() {
-            indexes.memories.enter(remembered);
+        for remembered in state.recent_operations.values() {
+            indexes.operation_expiries.enter(remembered);
             indexes.size += remembered.weigh();
         }
-        for (id, merged) in &state.merged {
+        for (id, merged) in &state.merged_adds {
             indexes.uniques.merged.insert((merged.until, id.clone()));
             indexes.size += (id, merged).weigh();
         }
@@ -176,7 +176,7 @@ impl Indexes {
         indexes.link(&state.jobs);
         indexes.close(&state.queues, &state.limit_changes, &indexes.share_loads.closed(state));
         // Heads of groups that are held back may have got a turn meanwhile, so the turns are copied again.
-        indexes.ready.follow_on(&state.indexes.ready);
+        indexes.ready.copy_underived_parts(&state.indexes.ready);
         indexes
     }
 
@@ -194,9 +194,9 @@ impl Indexes {
             self.ready.set_private(name, record.placement.is_private);
             let setting = record.share_limits.max_leased;
             let is_lowering = limit_changes.get(name).is_some_and(|change| change.exceeds(setting));
-            let is_open = record.is_open(self.counts.of(name).leased()) && !is_lowering;
+            let is_open = record.is_open(self.counts.get(name).leased()) && !is_lowering;
             self.ready.set_open(name, is_open);
-            self.timers.dead_letters.note_queue(name, record.exists);
+            self.timers.dead_letters.record_queue(name, record.exists);
         }
     }
 
@@ -204,7 +204,7 @@ impl Indexes {
     /// job from the ready jobs. Requires that all jobs are indexed.
     pub(crate) fn link(&mut self, jobs: &JobMap) {
         let job_of = |id: &JobId| {
-            self.places.find(id, |position| match position {
+            self.ids.find(id, |position| match position {
                 JobOrTombstoneNumber::Job(number) => jobs.get(number).filter(|job| job.id == *id),
                 JobOrTombstoneNumber::Tombstone(_) => None,
             })
@@ -229,17 +229,17 @@ impl Indexes {
         let purge = purge.filter(|_| !job.state().is_terminal());
         self.add_size(job);
         self.stored_bytes += job.stored_bytes();
-        self.places.insert_job(&job.id, job.number);
+        self.ids.insert_job(&job.id, job.number);
         self.counts.add(job, purge);
         self.untried += usize::from(job.is_untried());
         self.timers.enter(job);
         self.dependents.enter(job);
         self.groups.enter(job);
         self.uniques.follow(job, None, job.stage());
-        if job.conditional().is_some() && !job.state().is_terminal() {
+        if job.conditions().is_some() && !job.state().is_terminal() {
             self.distinct_needs.enter(job);
         }
-        self.needed.add(job);
+        self.dependent_counts.add(job);
         if !job.state().is_terminal() {
             self.unfinished_runs.enter(job);
         }
@@ -249,8 +249,8 @@ impl Indexes {
         if purge.is_none() && self.is_ready(job) {
             self.ready.insert(job);
         }
-        for attempt in job.attempts.iter().filter(|it| !it.has(AttemptFlags::SHORTENED)) {
-            let key = ClaimRequestHash::of(&attempt.worker, &attempt.request_id);
+        for attempt in job.attempts.iter().filter(|attempt| !attempt.has(AttemptFlags::SHORTENED)) {
+            let key = ClaimRequestHash::new(&attempt.worker, &attempt.request_id);
             self.claims.insert(key.with(attempt.token, job.number), job.number);
         }
     }
@@ -273,20 +273,20 @@ impl Indexes {
     pub(crate) fn remove(&mut self, job: &Job) {
         self.remove_size(job);
         self.stored_bytes -= job.stored_bytes();
-        self.places.remove_job(&job.id, job.number);
+        self.ids.remove_job(&job.id, job.number);
         self.counts.remove(job);
         self.timers.leave(job);
         self.dependents.leave(job);
         self.dependents.on_gone(&job.id);
-        self.needed.remove(job);
+        self.dependent_counts.remove(job);
         for attempt in &job.attempts {
             self.forget(job.number, attempt);
         }
     }
 
-    /// Removes a job before its attributes change; [`Indexes::put_in`] must follow. No worker holds the job and no
+    /// Removes a job before its attributes change; [`Indexes::reinsert`] must follow. No worker holds the job and no
     /// purge covers it. Its id and dependencies stay indexed.
-    pub(crate) fn take_out(&mut self, job: &Job) {
+    pub(crate) fn remove_for_edit(&mut self, job: &Job) {
         self.remove_size(job);
         self.stored_bytes -= job.stored_bytes();
         self.counts.remove(job);
@@ -303,7 +303,7 @@ impl Indexes {
     }
 
     /// Adds a job again after its attributes have changed.
-    pub(crate) fn put_in(&mut self, job: &Job) {
+    pub(crate) fn reinsert(&mut self, job: &Job) {
         self.add_size(job);
         self.stored_bytes += job.stored_bytes();
         self.counts.add(job, None);
@@ -325,7 +325,7 @@ impl Indexes {
         self.groups.leave(job);
         PreviousIndexedFields {
             phase: job.phase,
-            times: JobDeadlines::of(job),
+            times: JobDeadlines::from_job(job),
             size: job.weigh(),
             stage: job.stage(),
             is_untried: job.is_untried(),
@@ -345,7 +345,7 @@ impl Indexes {
         self.groups.enter(job);
         self.distinct_needs.follow(before.phase.state(), job);
         self.uniques.follow(job, before.stage, job.stage());
-        self.needed.follow(before.phase.state(), job);
+        self.dependent_counts.follow(before.phase.state(), job);
         match (before.phase.state().is_terminal(), job.state().is_terminal()) {
             (false, true) => self.unfinished_runs.leave(job),
             (true, false) => self.unfinished_runs.enter(job),
@@ -375,12 +375,12 @@ impl Indexes {
         self.loads.take(worker, job);
         self.share_loads.take(job);
         let grant = (lease.token, job.number);
-        match self.holders.get_mut(worker) {
+        match self.jobs_by_holder.get_mut(worker) {
             Some(held) => {
                 held.insert(grant);
             }
             None => {
-                self.holders.insert(worker.clone(), BTreeSet::from([grant]));
+                self.jobs_by_holder.insert(worker.clone(), BTreeSet::from([grant]));
             }
         }
     }
@@ -391,10 +391,10 @@ impl Indexes {
         self.sessions.leave(worker, lease, job.number);
         self.loads.free(worker, job);
         self.share_loads.free(job);
-        if let Some(held) = self.holders.get_mut(worker) {
+        if let Some(held) = self.jobs_by_holder.get_mut(worker) {
             held.remove(&(lease.token, job.number));
             if held.is_empty() {
-                self.holders.remove(worker);
+                self.jobs_by_holder.remove(worker);
             }
         }
     }
@@ -406,24 +406,24 @@ impl Indexes {
 
     /// Whether a purge covers this unfinished job.
     fn is_purged(&self, job: &Job) -> bool {
-        !self.bounds.purging.is_empty() && self.counts.is_purged(job)
+        !self.limited_queues.purging.is_empty() && self.counts.is_purged(job)
     }
 
     /// Remembers that a claim was granted a job.
     pub(crate) fn remember(&mut self, job: JobNumber, token: Token, claim: &Claim) {
         self.claims
-            .insert(ClaimRequestHash::of(&claim.worker, &claim.request_id).with(token, job), job);
+            .insert(ClaimRequestHash::new(&claim.worker, &claim.request_id).with(token, job), job);
     }
 
     /// Forgets an attempt that the job no longer remembers.
     pub(crate) fn forget(&mut self, job: JobNumber, attempt: &Attempt) {
-        let key = ClaimRequestHash::of(&attempt.worker, &attempt.request_id);
+        let key = ClaimRequestHash::new(&attempt.worker, &attempt.request_id);
         self.claims.remove(key.with(attempt.token, job), job);
     }
 
     /// Returns the grants that may have gone to an earlier claim with the same request id, oldest first.
     pub(crate) fn grants_to(&self, claim: &Claim) -> impl Iterator<Item = (Token, JobNumber)> {
-        let key = ClaimRequestHash::of(&claim.worker, &claim.request_id);
+        let key = ClaimRequestHash::new(&claim.worker, &claim.request_id);
         let grants = self.claims.between((key, 0), (key, u64::MAX));
         let grants = grants.map(|((_, distance), job)| (Token(job.0.wrapping_add(distance)), job));
         let mut grants: Vec<_> = grants.collect();
@@ -437,9 +437,9 @@ impl ClaimRequestHash {
         (self, token.0.wrapping_sub(job.0))
     }
 
-    fn of(worker: &WorkerId, request_id: &RequestId) -> Self {
+    fn new(worker: &WorkerId, request_id: &RequestId) -> Self {
         let text = request_id.as_str();
-        let of_worker = xxh3_64(worker.whole().as_bytes());
+        let of_worker = xxh3_64(worker.stored_text().as_bytes());
         Self(chain::key_of(text, xxh3_64_with_seed(text.as_bytes(), of_worker)))
     }
 }

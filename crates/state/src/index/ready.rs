@@ -36,7 +36,7 @@ use crate::{
 /// The ready jobs by rank. Derived from the jobs and rebuilt at load, except for the turns and the reservations.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct ReadyJobs {
-    /// The heads of the lanes of all visible queues ([`ReadyJobs::is_shown`]).
+    /// The heads of the lanes of all visible queues ([`ReadyJobs::has_published_heads`]).
     heads: LaneSet,
     queues: NameMap<QueueName, QueueLanes>,
     /// The queues that must not be served, even if they have no ready jobs.
@@ -70,7 +70,7 @@ pub(crate) struct ClaimSearch {
 struct QueueLanes {
     /// The lanes of the jobs without a share.
     common: LaneSet,
-    /// The lanes of each share, by the share's position in the round-robin order ([`ClaimOrderKey::of_turn`]).
+    /// The lanes of each share, by the share's position in the round-robin order ([`ClaimOrderKey::from_turn`]).
     shares: BTreeMap<ClaimOrderKey, Box<LaneSet>>,
     /// The positions of the open shares that have lanes, by the needs and the type of the lanes' jobs.
     line: LaneSet,
@@ -95,20 +95,24 @@ impl ReadyJobs {
     pub(crate) fn next(
         &self,
         claim: &Claim,
-        room: &FreeCapacity<'_>,
+        free_capacity: &FreeCapacity<'_>,
         search: &mut ClaimSearch,
     ) -> Option<ClaimOrderKey> {
         let types = &claim.work_types;
         if claim.queues.is_empty() {
-            let first = self.heads.first(types, room);
+            let first = self.heads.first(types, free_capacity);
             if self.sharing.is_empty() {
                 return first;
             }
-            return self.next_with_shares(types, room, search).into_iter().chain(first).min();
+            return self
+                .next_with_shares(types, free_capacity, search)
+                .into_iter()
+                .chain(first)
+                .min();
         }
         while let Some(queue) = claim.queues.get(search.passed) {
             let is_open = self.is_open(queue);
-            let next = is_open.then(|| self.next_in(queue, types, room)).flatten();
+            let next = is_open.then(|| self.next_in(queue, types, free_capacity)).flatten();
             if next.is_some() {
                 return next;
             }
@@ -121,14 +125,16 @@ impl ReadyJobs {
     fn next_with_shares(
         &self,
         types: &[WorkType],
-        room: &FreeCapacity<'_>,
+        free_capacity: &FreeCapacity<'_>,
         search: &mut ClaimSearch,
     ) -> Option<ClaimOrderKey> {
         let next_among = |(queue, lanes): (&QueueName, &QueueLanes)| {
             let is_found =
                 !lanes.shares.is_empty() && self.is_open(queue) && !self.is_private(queue);
             Some(Reverse((
-                is_found.then(|| self.first_among(queue, lanes, |it| it.first(types, room)))??,
+                is_found.then(|| {
+                    self.first_among(queue, lanes, |lane_set| lane_set.first(types, free_capacity))
+                })??,
                 queue.clone(),
             )))
         };
@@ -153,9 +159,9 @@ impl ReadyJobs {
         &self,
         queue: &QueueName,
         types: &[WorkType],
-        room: &FreeCapacity<'_>,
+        free_capacity: &FreeCapacity<'_>,
     ) -> Option<ClaimOrderKey> {
-        self.first_in(queue, |lane_set| lane_set.first(types, room))
+        self.first_in(queue, |lane_set| lane_set.first(types, free_capacity))
     }
 
     /// The first job of a queue, for any worker.
@@ -196,7 +202,8 @@ impl ReadyJobs {
             return common.or(shared.map(|(_, first)| first));
         };
         let turn = self.turns.get(&(queue.clone(), common.inverse_priority(), None));
-        let position = ClaimOrderKey::of_turn(common.inverse_priority(), turn.unwrap_or_default());
+        let position =
+            ClaimOrderKey::from_turn(common.inverse_priority(), turn.unwrap_or_default());
         Some((position, common).min(shared).1)
     }
 
@@ -212,7 +219,7 @@ impl ReadyJobs {
             lanes.bytes += job.lane_bytes();
             self.lanes_bytes += job.lane_bytes();
         }
-        if let Some(new_head) = new_head.filter(|_| self.is_shown(queue)) {
+        if let Some(new_head) = new_head.filter(|_| self.has_published_heads(queue)) {
             self.heads.replace(job.needs(), &job.attributes.work_type, new_head);
         }
         is_new
@@ -221,10 +228,10 @@ impl ReadyJobs {
     fn insert_shared(&mut self, job: &Job, share: &ShareName) -> bool {
         let (queue, inverse_priority) = (&job.attributes.queue, job.rank().inverse_priority());
         let key = (queue.clone(), inverse_priority, Some(share.clone()));
-        let turn = self.turns.get(&key).unwrap_or_else(|| self.turns.give(key));
+        let turn = self.turns.get(&key).unwrap_or_else(|| self.turns.move_to_back(key));
         let is_in_line = self.has_open_share(job);
         let lanes = self.queues.get_or_default(queue);
-        let position = ClaimOrderKey::of_turn(inverse_priority, turn);
+        let position = ClaimOrderKey::from_turn(inverse_priority, turn);
         let (is_new, new_head) = lanes.shares.entry(position).or_default().insert(job);
         lanes.jobs_in_line += u64::from(is_new && is_in_line);
         if let Some((None, Some(_))) = new_head {
@@ -235,9 +242,9 @@ impl ReadyJobs {
             self.lanes_bytes += job.lane_bytes();
         }
         if !self.sharing.contains(queue) {
-            let was_shown = self.is_shown(queue);
+            let was_shown = self.has_published_heads(queue);
             self.sharing.insert(queue.clone());
-            self.show(queue, was_shown);
+            self.set_heads_published(queue, was_shown);
         }
         is_new
     }
@@ -258,7 +265,7 @@ impl ReadyJobs {
                 self.lanes_bytes -= job.lane_bytes();
             }
             let is_last = lanes.is_empty();
-            if let Some(new_head) = new_head.filter(|_| self.is_shown(queue)) {
+            if let Some(new_head) = new_head.filter(|_| self.has_published_heads(queue)) {
                 self.heads.replace(job.needs(), &job.attributes.work_type, new_head);
             }
             is_last
@@ -274,7 +281,7 @@ impl ReadyJobs {
         let Some(turn) = self.turns.get(&key) else { return };
         let is_in_line = self.has_open_share(job);
         let Some(lanes) = self.queues.get_mut(queue) else { return };
-        let position = ClaimOrderKey::of_turn(inverse_priority, turn);
+        let position = ClaimOrderKey::from_turn(inverse_priority, turn);
         let Some(lane) = lanes.shares.get_mut(&position) else { return };
         let before = lane.jobs;
         let new_head = lane.remove(job);
@@ -299,10 +306,10 @@ impl ReadyJobs {
         lanes.shares.remove(&position);
         self.turns.remove(&key);
         if lanes.shares.is_empty() {
-            let was_shown = self.is_shown(queue);
+            let was_shown = self.has_published_heads(queue);
             self.sharing.remove(queue);
             drop(self.turns.take(queue));
-            self.show(queue, was_shown);
+            self.set_heads_published(queue, was_shown);
         }
     }
 
@@ -336,21 +343,21 @@ impl ReadyJobs {
 
     /// Moves the share of a job that was just granted to the end of the round-robin order, if the queue has shares. Updates only
     /// the rows that a claim for these types reads. [`ReadyJobs::end_claim`] must follow.
-    pub(crate) fn note_served(&mut self, job: &Job, types: &[WorkType], has_capacity: bool) {
+    pub(crate) fn record_served(&mut self, job: &Job, types: &[WorkType], has_capacity: bool) {
         let (queue, inverse_priority) = (&job.attributes.queue, job.rank().inverse_priority());
         if !self.sharing.contains(queue) {
             return;
         }
         let key = (queue.clone(), inverse_priority, job.share().cloned());
         if job.share().is_none() {
-            self.turns.give(key);
+            self.turns.move_to_back(key);
             return;
         }
         let Some(before) = self.turns.get(&key) else { return };
         let is_in_line = self.has_open_share(job);
         let (before, now) = (
-            ClaimOrderKey::of_turn(inverse_priority, before),
-            ClaimOrderKey::of_turn(inverse_priority, self.turns.give(key)),
+            ClaimOrderKey::from_turn(inverse_priority, before),
+            ClaimOrderKey::from_turn(inverse_priority, self.turns.move_to_back(key)),
         );
         let Some(lanes) = self.queues.get_mut(queue) else { return };
         if let Some(lane_set) = lanes.shares.remove(&before) {
@@ -424,9 +431,9 @@ impl ReadyJobs {
     pub(crate) fn has_job_like(&self, job: &Job, limit: usize) -> bool {
         let Some(lanes) = self.queues.get(&job.attributes.queue) else { return false };
         let share = job.share_in_queue();
-        let shared = share.iter().flat_map(|it| positions_of(it, &lanes.shares, &self.turns));
+        let shared = share.iter().flat_map(|entry| positions_of(entry, &lanes.shares, &self.turns));
         let common = share.is_none().then(|| lanes.common.heads()).into_iter().flatten();
-        let mut heads = shared.flat_map(|(_, it)| it.heads()).chain(common).take(limit);
+        let mut heads = shared.flat_map(|(_, lane_set)| lane_set.heads()).chain(common).take(limit);
         heads.any(|(needs, work_type, _)| {
             needs == job.needs() && *work_type == job.attributes.work_type
         })
@@ -439,7 +446,10 @@ impl ReadyJobs {
         limit: usize,
     ) -> impl Iterator<Item = ClaimOrderKey> {
         let heads = self.queues.get(&job.attributes.queue).into_iter().flat_map(|lanes| {
-            lanes.common.heads().chain(lanes.shares.values().rev().flat_map(|it| it.heads()))
+            lanes
+                .common
+                .heads()
+                .chain(lanes.shares.values().rev().flat_map(|lane_set| lane_set.heads()))
         });
         heads
             .take(limit)
@@ -456,8 +466,9 @@ impl ReadyJobs {
         share: &'ready Share,
     ) -> impl Iterator<Item = ClaimOrderKey> {
         let lanes = self.queues.get(&share.0).into_iter();
-        let places = lanes.flat_map(move |lanes| positions_of(share, &lanes.shares, &self.turns));
-        places.flat_map(|(_, lane_set)| lane_set.heads()).filter_map(|(_, _, head)| head)
+        let positions =
+            lanes.flat_map(move |lanes| positions_of(share, &lanes.shares, &self.turns));
+        positions.flat_map(|(_, lane_set)| lane_set.heads()).filter_map(|(_, _, head)| head)
     }
 
     pub(crate) fn turns(&self) -> &ShareRoundRobin {
@@ -475,7 +486,7 @@ impl ReadyJobs {
     }
 
     /// Copies the parts of another index that can't be derived from the jobs.
-    pub(crate) fn follow_on(&mut self, other: &Self) {
+    pub(crate) fn copy_underived_parts(&mut self, other: &Self) {
         self.turns.clone_from(&other.turns);
         self.reservations.clone_from(&other.reservations);
     }
@@ -490,36 +501,36 @@ impl ReadyJobs {
     }
 
     /// Whether the heads of the queue's lanes are in [`ReadyJobs::heads`].
-    fn is_shown(&self, queue: &QueueName) -> bool {
+    fn has_published_heads(&self, queue: &QueueName) -> bool {
         self.is_open(queue) && !self.is_private(queue) && !self.sharing.contains(queue)
     }
 
     /// Opens or closes a queue for claims. Costs one step per lane of the queue, or nothing if the queue already is open or
     /// closed.
     pub(crate) fn set_open(&mut self, queue: &QueueName, is_open: bool) {
-        let was_shown = self.is_shown(queue);
+        let was_shown = self.has_published_heads(queue);
         let has_changed =
             if is_open { self.closed.remove(queue) } else { self.closed.insert(queue.clone()) };
         if has_changed {
-            self.show(queue, was_shown);
+            self.set_heads_published(queue, was_shown);
             self.reservations.release_worker(queue);
         }
     }
 
     /// Makes a queue private or public. Costs one step per lane of the queue.
     pub(crate) fn set_private(&mut self, queue: &QueueName, is_private: bool) {
-        let was_shown = self.is_shown(queue);
+        let was_shown = self.has_published_heads(queue);
         if is_private {
             self.private.insert(queue.clone());
         } else {
             self.private.remove(queue);
         }
-        self.show(queue, was_shown);
+        self.set_heads_published(queue, was_shown);
     }
 
     /// Adds the heads of a queue's lanes to [`ReadyJobs::heads`], or removes them, if the queue's visibility has changed.
-    fn show(&mut self, queue: &QueueName, was_shown: bool) {
-        let is_shown = self.is_shown(queue);
+    fn set_heads_published(&mut self, queue: &QueueName, was_shown: bool) {
+        let is_shown = self.has_published_heads(queue);
         let Some(lanes) = self.queues.get(queue).filter(|_| is_shown != was_shown) else { return };
         for (needs, work_type, head) in lanes.common.heads() {
             let new_head = if is_shown { (None, head) } else { (head, None) };
@@ -546,7 +557,7 @@ impl ReadyJobs {
     pub(crate) fn take(&mut self, queue: &QueueName) -> impl Iterator<Item = ()> + use<> {
         let lanes = self.queues.remove(queue).unwrap_or_default();
         self.lanes_bytes -= lanes.bytes;
-        if self.is_shown(queue) {
+        if self.has_published_heads(queue) {
             for (needs, work_type, head) in lanes.common.heads() {
                 self.heads.replace(needs, work_type, (head, None));
             }
@@ -570,7 +581,7 @@ fn positions_of<'ready>(
     let from = |inverse_priority| {
         Some(
             shares
-                .range(ClaimOrderKey::of_turn(inverse_priority, 0)..)
+                .range(ClaimOrderKey::from_turn(inverse_priority, 0)..)
                 .next()?
                 .0
                 .inverse_priority(),
@@ -579,7 +590,7 @@ fn positions_of<'ready>(
     iter::successors(from(0), move |inverse_priority| from(inverse_priority + 1)).filter_map(
         move |inverse_priority| {
             let turn = turns.get(&(queue.clone(), inverse_priority, Some(share.clone())))?;
-            let position = ClaimOrderKey::of_turn(inverse_priority, turn);
+            let position = ClaimOrderKey::from_turn(inverse_priority, turn);
             Some((position, &**shares.get(&position)?))
         },
     )
@@ -603,38 +614,42 @@ mod tests {
     // only once, so that a claim of a thousand jobs doesn't cost a thousand times as much as a claim of one job.
     #[test]
     fn queues_without_a_job_for_a_claim_are_searched_once() {
-        let mut bench = Fixture::new();
+        let mut fixture = Fixture::new();
         for (id, queue, work_type) in [("1", "a", "other"), ("2", "c", "x"), ("3", "d", "x")] {
-            bench.add(job_in(id, queue, work_type, 50)).unwrap();
+            fixture.add(job_in(id, queue, work_type, 50)).unwrap();
         }
         let claim = Claim {
             queues: ["a", "b", "c", "d"].map(|name| QueueName::parse(name).unwrap()).into(),
             work_types: vec![WorkType::parse("x").unwrap()],
-            ..bench.fresh_claim()
+            ..fixture.fresh_claim()
         };
         let mut search = ClaimSearch::default();
         let capacity = Capacity::new();
-        let room = FreeCapacity { capacity: &capacity, taken: None };
-        assert!(bench.state.indexes.ready.next(&claim, &room, &mut search).is_some());
+        let free_capacity = FreeCapacity { capacity: &capacity, taken: None };
+        assert!(fixture.state.indexes.ready.next(&claim, &free_capacity, &mut search).is_some());
         assert_eq!(search.passed, 2);
-        assert_eq!(bench.claim_with(claim.clone()).len(), 1);
-        assert!(bench.state.indexes.ready.next(&claim, &room, &mut search).is_some());
+        assert_eq!(fixture.claim_with(claim.clone()).len(), 1);
+        assert!(fixture.state.indexes.ready.next(&claim, &free_capacity, &mut search).is_some());
         assert_eq!(search.passed, 3);
-        bench.claim_ids(|_| ());
-        assert_eq!(bench.state.indexes.ready.next(&claim, &room, &mut search), None);
+        fixture.claim_ids(|_| ());
+        assert_eq!(fixture.state.indexes.ready.next(&claim, &free_capacity, &mut search), None);
         assert_eq!(search.passed, 4);
     }
 
     #[test]
     fn taking_a_queue_returns_its_lanes_and_removes_their_heads() {
-        let mut bench = Fixture::new();
+        let mut fixture = Fixture::new();
         for (id, queue, work_type) in
             [("1", "a", "x"), ("2", "a", "y"), ("3", "a", "x"), ("4", "b", "x")]
         {
-            bench.add(job_in(id, queue, work_type, 50)).unwrap();
+            fixture.add(job_in(id, queue, work_type, 50)).unwrap();
         }
         let queue = QueueName::parse("a").unwrap();
-        assert_eq!(bench.state.indexes.ready.take(&queue).count(), 2, "a word of each lane");
-        assert_eq!(bench.state.indexes.ready.heads.len(), 1, "only the other queue's head is left");
+        assert_eq!(fixture.state.indexes.ready.take(&queue).count(), 2, "a word of each lane");
+        assert_eq!(
+            fixture.state.indexes.ready.heads.len(),
+            1,
+            "only the other queue's head is left"
+        );
     }
 }

@@ -57,7 +57,7 @@ enum PhaseDeadline {
 }
 
 impl JobDeadlines {
-    pub(crate) fn of(job: &Job) -> Self {
+    pub(crate) fn from_job(job: &Job) -> Self {
         let next = match job.phase {
             Phase::Scheduled(WakeTime::Clock { at, .. }) => Some(PhaseDeadline::Wake(at)),
             Phase::Scheduled(WakeTime::Wall(at)) => Some(PhaseDeadline::Wall(at)),
@@ -65,7 +65,7 @@ impl JobDeadlines {
             Phase::Ended(ending) if ending.is_past_retention() => {
                 Some(PhaseDeadline::Stay(ending.retained_until(), job.content_bytes() as u64))
             }
-            Phase::Ended(ending) if ending.how == EndState::Failed => {
+            Phase::Ended(ending) if ending.end_state == EndState::Failed => {
                 Some(PhaseDeadline::ReapFailed(ending.reap_at))
             }
             Phase::Ended(ending) => Some(PhaseDeadline::Reap(ending.reap_at)),
@@ -87,16 +87,16 @@ impl JobDeadlines {
 
 impl Timers {
     pub(crate) fn enter(&mut self, job: &Job) {
-        self.set(job, JobDeadlines::of(job));
+        self.set(job, JobDeadlines::from_job(job));
     }
 
     pub(crate) fn leave(&mut self, job: &Job) {
-        self.clear(job, JobDeadlines::of(job));
+        self.clear(job, JobDeadlines::from_job(job));
     }
 
     /// Updates the deadlines after a job has changed. `before` has the earlier deadlines.
     pub(crate) fn follow(&mut self, before: JobDeadlines, job: &Job) {
-        let now = JobDeadlines::of(job);
+        let now = JobDeadlines::from_job(job);
         if now != before {
             self.clear(job, before);
             self.set(job, now);

@@ -65,7 +65,8 @@ impl Tombstones {
     /// Adds a tombstone after all others.
     pub(crate) fn push(&mut self, tombstone: &Tombstone) -> TombstoneNumber {
         let number = self.next;
-        let previous = number.0.checked_sub(1).and_then(|it| self.until(TombstoneNumber(it)));
+        let previous =
+            number.0.checked_sub(1).and_then(|number| self.until(TombstoneNumber(number)));
         if previous.is_none_or(|until| until > tombstone.until) {
             self.runs.insert((tombstone.until, number));
         }
@@ -77,7 +78,8 @@ impl Tombstones {
                 *last = Arc::new(Block::clone(last));
             }
         }
-        let block = self.blocks.entry(key).or_insert_with(|| Arc::new(Block::near(tombstone)));
+        let block =
+            self.blocks.entry(key).or_insert_with(|| Arc::new(Block::empty_like(tombstone)));
         self.texts += Arc::make_mut(block).push(slot, tombstone);
         self.next.0 += 1;
         self.len += 1;
@@ -169,7 +171,7 @@ mod tests {
         Tombstone {
             id: JobId::parse(&"1".repeat(1 + (number % 128) as usize)).unwrap(),
             content_hash: number << 40,
-            how: END_STATES[(number % 4) as usize],
+            end_state: END_STATES[(number % 4) as usize],
             last_attempt,
             until: ClockMs(if number.is_multiple_of(7) { scattered } else { number / 2 }),
             queue: QueueName::parse(&"q".repeat((number % 70) as usize)).ok(),
@@ -205,7 +207,7 @@ mod tests {
                 assert_eq!(restored(&tombstones), tombstones);
                 assert_eq!(tombstones.remove(earliest.1), Some(tombstone(earliest.1.0)));
                 assert_eq!(tombstones.get(earliest.1), None);
-                left.retain(|it| *it != earliest);
+                left.retain(|entry| *entry != earliest);
             }
             assert_eq!(tombstones.size(), StateFootprint::default());
         }

@@ -72,7 +72,7 @@ fn check_rows(state: &State, id: SetId, set: &ChildSet) -> Result<usize, Violati
         let is_in_range =
             key.1 < set.counts.added && id.parent < row.job && row.job < state.next_job;
         require("S33", follows && is_in_range, || format!("{row:?} disagrees with its job"))?;
-        *found.of_mut(row.state()) += 1;
+        *found.count_for_mut(row.state()) += 1;
         found.added += 1;
         result_bytes += row.result_bytes().unwrap_or(0);
     }

@@ -14,28 +14,28 @@ impl AddToExistingQueue {
 }
 
 impl State {
-    pub(crate) fn add_to(
+    pub(crate) fn add_to_existing_queue(
         &mut self,
         add: AddToExistingQueue,
         changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
-        self.check_reach(0, &add.job)?;
-        if let Some(reply) = self.added_with_key(&add) {
+        self.check_job_restriction(0, &add.job)?;
+        if let Some(reply) = self.reply_for_add_key(&add) {
             return Ok(reply);
         }
-        self.existing(&add.job.queue)?;
+        self.existing_queue(&add.job.queue)?;
         let key = add.remembered_as();
         let conditions = if add.conditions.is_empty() { Vec::new() } else { vec![add.conditions] };
-        let checked = self.check(vec![add.job], conditions, &[])?.local();
-        let mut added = self.add_checked(checked, &[], &BTreeSet::new(), changes)?;
+        let checked = self.validate_jobs(vec![add.job], conditions, &[])?.into_local();
+        let mut added = self.add_validated(checked, &[], &BTreeSet::new(), changes)?;
         let added = added.pop().expect("one answer a job");
-        let reply = self.added_to(&added.id, added.once);
+        let reply = self.added_to_reply(&added.id, added.effect);
         if let (Some(key), CommandReply::AddedTo { number: Some(number), .. }) = (key, &reply) {
             let merged = MergedAdd {
                 content_hash: 0,
-                answer: AddedJob { once: CallEffect::Duplicate, ..added },
+                reply: AddedJob { effect: CallEffect::Duplicate, ..added },
                 number: *number,
-                until: self.clock.after(self.limits.memory_ms),
+                until: self.clock.after(self.limits.operation_retention_ms),
             };
             self.remember_merged(key, merged);
         }
@@ -43,20 +43,20 @@ impl State {
     }
 
     /// The reply to an add whose key the state remembers, whatever its job is.
-    pub(crate) fn added_with_key(&self, add: &AddToExistingQueue) -> Option<CommandReply> {
-        let MergedAdd { answer, number, .. } = self.merged.get(&add.remembered_as()?)?;
+    pub(crate) fn reply_for_add_key(&self, add: &AddToExistingQueue) -> Option<CommandReply> {
+        let MergedAdd { reply, number, .. } = self.merged_adds.get(&add.remembered_as()?)?;
         Some(CommandReply::AddedTo {
-            job: answer.id.clone(),
+            job: reply.id.clone(),
             number: Some(*number),
-            once: CallEffect::Duplicate,
+            effect: CallEffect::Duplicate,
         })
     }
 
-    pub(crate) fn added_to(&self, id: &JobId, once: CallEffect) -> CommandReply {
+    pub(crate) fn added_to_reply(&self, id: &JobId, effect: CallEffect) -> CommandReply {
         let number = match self.find_or_moved(id) {
             Some(FoundJobOrTombstone::Job(job)) => Some(job.number),
             _ => None,
         };
-        CommandReply::AddedTo { job: id.clone(), number, once }
+        CommandReply::AddedTo { job: id.clone(), number, effect }
     }
 }

@@ -25,7 +25,7 @@ impl Job {
 
     pub(crate) fn set_expiry(&mut self, at: Option<ClockMs>) {
         if at != self.expires_at() {
-            self.extras.get_or_insert_default().expires_at = at;
+            self.optional_fields.get_or_insert_default().expires_at = at;
         }
     }
 
@@ -72,7 +72,7 @@ impl State {
     /// Counts a job's age from when it is next due. Since version 7, this follows everything that makes a job due at a user's
     /// request. It doesn't follow a backoff or a snooze, because then nothing would end a loop of them.
     pub(crate) fn restart_age(&mut self, number: JobNumber) {
-        let job = self.job_numbered(number);
+        let job = self.job_by_number(number);
         if self.version >= Version::SEVENTH && (job.ages() || job.marks().dead_letter_of.is_some())
         {
             let max_age_ms = self.max_age_of(&job);
@@ -86,7 +86,7 @@ impl State {
 
     /// Like [`State::restart_age`], but never brings a deadline forward, and gives none to a job without one.
     pub(crate) fn extend_age(&mut self, number: JobNumber) {
-        let job = self.job_numbered(number);
+        let job = self.job_by_number(number);
         if job.ages() {
             let max_age_ms = self.max_age_of(&job);
             let restarted = self.due_at(&job).zip(max_age_ms).map(|(due, ms)| due.after(ms));
@@ -96,7 +96,7 @@ impl State {
 
     /// Gives a job that hasn't started the later of its own deadline and that of an add that was merged into it.
     pub(crate) fn keep_later_deadline(&mut self, number: JobNumber, add: &NewJob) {
-        let job = self.job_numbered(number);
+        let job = self.job_by_number(number);
         let may_be_prefetched =
             job.lease().is_some() && !job.last_attempt_has(AttemptFlags::STARTED);
         if job.attempts_used > u32::from(may_be_prefetched) {
@@ -120,15 +120,15 @@ impl State {
 
     fn set_deadline(&mut self, number: JobNumber, at: Option<ClockMs>, max_age_ms: Option<u64>) {
         self.mark(number, |marks| marks.max_age_ms = at.and(max_age_ms));
-        if at != self.job_numbered(number).expires_at() {
-            self.resize(number, |job| _ = job.extras.get_or_insert_default());
-            self.adjust(number, |job| job.set_expiry(at));
+        if at != self.job_by_number(number).expires_at() {
+            self.edit_size(number, |job| _ = job.optional_fields.get_or_insert_default());
+            self.edit_deadline(number, |job| job.set_expiry(at));
         }
     }
 
     /// Puts off the expiry of a job whose queue has raised or removed its maximum age. Returns whether it did.
     pub(crate) fn outlives(&mut self, number: JobNumber) -> bool {
-        let job = self.job_numbered(number);
+        let job = self.job_by_number(number);
         if !job.ages() {
             return false;
         }

@@ -9,7 +9,7 @@ impl State {
     pub(crate) fn on_jobs(
         &mut self,
         on: &BulkCommand,
-        reach: Option<&QueueRestriction>,
+        restriction: Option<&QueueRestriction>,
         changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
         if on.jobs.len() > RETRY_MAX as usize {
@@ -18,8 +18,8 @@ impl State {
         }
         let (mut count, mut stopped, mut next) = (0, None, on.next);
         for number in &on.jobs {
-            let Some(id) = self.job_to_act_on(on, reach, *number) else { continue };
-            match self.act_on(&id, on, changes) {
+            let Some(id) = self.job_to_act_on(on, restriction, *number) else { continue };
+            match self.apply_bulk_action(&id, on, changes) {
                 Ok(()) => count += 1,
                 Err(Rejection::Full { reason, .. }) => {
                     (stopped, next) = (Some(reason), Some(before(*number)));
@@ -29,20 +29,20 @@ impl State {
                 Err(_) => {}
             }
         }
-        Ok(CommandReply::OnJobs { once: CallEffect::First, count, next, stopped })
+        Ok(CommandReply::BulkApplied { effect: CallEffect::First, count, next, stopped })
     }
 
     /// Returns the id of the job with this number, if it still has one of the required states and the action is safe.
     fn job_to_act_on(
         &self,
         on: &BulkCommand,
-        reach: Option<&QueueRestriction>,
+        restriction: Option<&QueueRestriction>,
         number: JobNumber,
     ) -> Option<JobId> {
         let job = self.jobs.get(number)?;
         let state = self.state_now(&job);
         let is_valid = can_apply(&on.action, state, self.version)
-            && self.is_within(reach, number, &on.action)
+            && self.is_within(restriction, number, &on.action)
             && (on.states.is_empty() || on.states.contains(&state));
         let is_retry =
             matches!(on.action, BulkAction::Retry | BulkAction::RetryIgnoringDependencies);
@@ -50,7 +50,7 @@ impl State {
         (is_valid && !is_unsafe).then(|| job.id.clone())
     }
 
-    fn act_on(
+    fn apply_bulk_action(
         &mut self,
         id: &JobId,
         on: &BulkCommand,

@@ -60,7 +60,7 @@ impl Indexes {
 
     fn leave_cancelled_parent(&mut self, parent: &CancelledParent) {
         self.size -= parent.weigh();
-        parent.lines.iter().for_each(|line| self.groups.unhold(line, &parent.job));
+        parent.lines.iter().for_each(|line| self.groups.release_hold(line, &parent.job));
     }
 
     pub(crate) fn enter_cancelled_run(&mut self, run: &CancelledRun) {
@@ -73,15 +73,15 @@ impl Indexes {
     fn leave_cancelled_run(&mut self, run: &CancelledRun) {
         self.size -= run.weigh();
         self.cancelled_run_ends.remove(&(run.lease.deadline, run.lease.token));
-        run.held_jobs().for_each(|id| self.dependents.unhold(id));
-        run.lines.iter().for_each(|line| self.groups.unhold(line, &run.job));
+        run.held_jobs().for_each(|id| self.dependents.release_hold(id));
+        run.lines.iter().for_each(|line| self.groups.release_hold(line, &run.job));
     }
 }
 
 impl State {
     /// Records the run of a job that is about to be cancelled, if it has one. An SQS consumer never learns of a cancel.
-    pub(crate) fn note_cancelled_run(&mut self, number: JobNumber) {
-        let job = self.job_numbered(number);
+    pub(crate) fn record_cancelled_run(&mut self, number: JobNumber) {
+        let job = self.job_by_number(number);
         let Some((lease, worker)) = job.lease().zip(job.holder()) else { return };
         if self.version < Version::TENTH || lease.deadline <= self.clock || worker.is_sqs() {
             return;
@@ -89,14 +89,14 @@ impl State {
 
         let parent_of = |child: &JobNumber| self.set_of_child(*child).map(|(set, _)| set.parent);
         let ancestors = std::iter::successors(parent_of(&number), parent_of).take(ANCESTORS_MAX);
-        let ancestors: Vec<_> = ancestors.map(|parent| self.job_numbered(parent)).collect();
+        let ancestors: Vec<_> = ancestors.map(|parent| self.job_by_number(parent)).collect();
         let lines_of_ancestors = ancestors.iter().flat_map(|ancestor| ancestor.lines());
         let run = CancelledRun {
             job: job.id.clone(),
             ancestors: ancestors.iter().map(|ancestor| ancestor.id.clone()).collect(),
             lines: job.lines().chain(lines_of_ancestors).collect(),
             lease: *lease,
-            ends_by: job.conditional().and_then(|conditional| conditional.ends_by),
+            ends_by: job.conditions().and_then(|conditional| conditional.ends_by),
         };
 
         self.stop_lines(&run.lines);
@@ -105,8 +105,8 @@ impl State {
 
     /// Holds the lines of a job that has just ended, if its end cancels children.
     #[cold]
-    pub(crate) fn note_cancelled_parent(&mut self, number: JobNumber) {
-        let job = self.job_numbered(number);
+    pub(crate) fn record_cancelled_parent(&mut self, number: JobNumber) {
+        let job = self.job_by_number(number);
         let cancels_children = matches!(job.state(), JobState::Cancelled | JobState::Expired)
             && self.families.contains_key(&number);
         let lines: Vec<_> = job.lines().collect();
@@ -151,7 +151,7 @@ impl State {
     fn resume_lines(&mut self, lines: &[FifoKey], changes: &mut Vec<Change>) {
         for line in lines {
             let head = self.indexes.groups.head_of(line);
-            self.follow_heads([None, None], [head, None], changes);
+            self.update_group_heads([None, None], [head, None], changes);
         }
     }
 
@@ -162,17 +162,18 @@ impl State {
     }
 
     /// Whether this is the lease of a cancelled run that the caller can reach.
-    fn is_cancelled_run(&self, holding: &LeaseRef) -> bool {
-        let run = self.cancelled_runs.get(&holding.token);
-        run.is_some_and(|run| run.job == holding.job) && self.find(&holding.job).is_some()
+    fn is_cancelled_run(&self, lease: &LeaseRef) -> bool {
+        let run = self.cancelled_runs.get(&lease.token);
+        run.is_some_and(|run| run.job == lease.job) && self.find(&lease.job).is_some()
     }
 
     /// A heartbeat shows that the handler still runs.
-    pub(super) fn extend_cancelled_run(&mut self, holding: &LeaseRef, lease_ms: Option<u64>) {
-        if !self.is_cancelled_run(holding) {
+    pub(super) fn extend_cancelled_run(&mut self, lease_ref: &LeaseRef, lease_ms: Option<u64>) {
+        if !self.is_cancelled_run(lease_ref) {
             return;
         }
-        let Some(CancelledRun { lease, ends_by, .. }) = self.cancelled_runs.get_mut(&holding.token)
+        let Some(CancelledRun { lease, ends_by, .. }) =
+            self.cancelled_runs.get_mut(&lease_ref.token)
         else {
             return;
         };
@@ -185,9 +186,13 @@ impl State {
 
     /// A report shows that the handler has ended, although the report itself is rejected.
     #[inline]
-    pub(super) fn note_report(&mut self, holding: &LeaseRef, changes: &mut Vec<Change>) {
-        if !self.cancelled_runs.is_empty() && self.is_cancelled_run(holding) {
-            self.end_cancelled_run(holding.token, changes);
+    pub(super) fn handle_cancelled_run_report(
+        &mut self,
+        lease: &LeaseRef,
+        changes: &mut Vec<Change>,
+    ) {
+        if !self.cancelled_runs.is_empty() && self.is_cancelled_run(lease) {
+            self.end_cancelled_run(lease.token, changes);
         }
     }
 
@@ -225,7 +230,7 @@ impl State {
     pub(super) fn has_running_descendants(&self, id: SetId) -> bool {
         let is_active =
             self.child_set(id).is_some_and(|set| set.counts.unfinished > 0 || set.is_cancelling());
-        let is_held = self.indexes.dependents.is_held(&self.job_numbered(id.parent).id);
+        let is_held = self.indexes.dependents.is_held(&self.job_by_number(id.parent).id);
         self.version >= Version::TENTH && (is_active || is_held)
     }
 }

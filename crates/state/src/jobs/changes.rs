@@ -27,7 +27,7 @@ pub struct Edit {
     /// The name that the caller gave for the job's history.
     pub by: Option<Arc<str>>,
     /// The changed attributes.
-    pub what: Vec<EditedField>,
+    pub fields: Vec<EditedField>,
 }
 
 /// A changed attribute, with its old value if that is short.
@@ -79,8 +79,8 @@ impl State {
         // With this name, a user's move would look like that of a dead letter.
         let by = by.filter(|by| !has_marks || &***by != MOVED_BY);
         let Some(edit) = self.edit_of(number, change, by) else { return };
-        let job = self.job_numbered(number);
-        let moves = matches!(edit.what[0], EditedField::Queue(_));
+        let job = self.job_by_number(number);
+        let moves = matches!(edit.fields[0], EditedField::Queue(_));
         let mut marks = job.marks().clone();
         marks.dead_letter_of = job.dead_letter_of().filter(|_| has_marks).cloned();
         marks.is_moved_out |= moves && marks.dead_letter_of.is_some();
@@ -117,8 +117,8 @@ impl State {
         change: &JobChange,
         by: Option<&Arc<str>>,
     ) -> Option<Edit> {
-        let what = changed_attributes(&self.job_numbered(number), change);
-        (!what.is_empty()).then(|| Edit { at: self.wall, by: by.cloned(), what })
+        let fields = changed_attributes(&self.job_by_number(number), change);
+        (!fields.is_empty()).then(|| Edit { at: self.wall, by: by.cloned(), fields })
     }
 
     fn check_change(&self, job: &Job, change: &JobChange) -> Result<(), Rejection> {
@@ -140,7 +140,7 @@ impl State {
         if !change.tags.is_empty() && tags_after(job, change).len() > TAGS_MAX {
             return invalid("tags", format!("must be at most {TAGS_MAX}"));
         }
-        let size = change.payload.as_ref().map_or(job.size(), |it| it.bytes.len() as u64);
+        let size = change.payload.as_ref().map_or(job.size(), |payload| payload.bytes.len() as u64);
         let moves_to = change.queue.as_ref().filter(|queue| **queue != job.attributes.queue);
         if let Some(queue) = moves_to {
             self.check_deadlock(job.number, queue, "queue")?;
@@ -151,13 +151,13 @@ impl State {
         }
         match moves_to {
             Some(queue) => {
-                self.room(queue).take(size)?;
+                self.headroom(queue).take(size)?;
                 self.check_needs(job, queue)
             }
             None if size > job.size() => {
-                let mut room = self.room(&job.attributes.queue);
-                room.check_size(0, size)?;
-                room.take_all(0, size - job.size())
+                let mut headroom = self.headroom(&job.attributes.queue);
+                headroom.check_size(0, size)?;
+                headroom.take_all(0, size - job.size())
             }
             None => Ok(()),
         }
@@ -167,7 +167,7 @@ impl State {
     pub(crate) fn check_needs(&self, job: &Job, queue: &QueueName) -> Result<(), Rejection> {
         let distinct_needs = &self.indexes.distinct_needs;
         let is_new = job.needs().is_some_and(|needs| !distinct_needs.has(queue, needs));
-        if is_new && distinct_needs.of(queue) >= NEEDS_A_QUEUE_MAX {
+        if is_new && distinct_needs.get(queue) >= NEEDS_A_QUEUE_MAX {
             let reason =
                 format!("the jobs of queue {queue} may have {NEEDS_A_QUEUE_MAX} different `needs`");
             return Err(Rejection::Full { reason: reason.into(), retry_after_ms: 1000 });
@@ -184,7 +184,7 @@ impl State {
         changes: &mut Vec<Change>,
         more: impl FnOnce(&mut Job),
     ) {
-        let job = self.job_numbered(number);
+        let job = self.job_by_number(number);
         let before = job.attributes.queue.clone();
         let queue = change.queue.clone().unwrap_or_else(|| before.clone());
         let content_type = change.payload.as_ref().map(|payload| &payload.content_type);
@@ -197,7 +197,7 @@ impl State {
             max_attempts: job.attributes.max_attempts,
             backoff: job.attributes.backoff,
             is_local: job.attributes.is_local,
-            marks: marks.kept(),
+            marks: marks.into_stored(),
         };
         let tags = (!change.tags.is_empty()).then(|| tags_after(&job, change));
         // Version 6 keeps the later deadline. Later versions restart the age after the change.
@@ -208,12 +208,12 @@ impl State {
         let attributes = self.attributes.share(attributes);
         self.attributes.release(&former);
         if queue != before {
-            self.make_queue(&queue);
+            self.ensure_queue(&queue);
             self.exempt(number, &queue);
         }
         let payload = change.payload.as_ref().map(|payload| payload.bytes.clone());
         let payload = payload.map(|payload| self.store_payload(payload));
-        self.recast(number, changes, |job| {
+        self.edit_attributes(number, changes, |job| {
             job.attributes = attributes;
             if let Some(payload) = payload {
                 job.payload = payload;
@@ -228,14 +228,14 @@ impl State {
             more(job);
         });
         // A dead letter is deleted if its queue no longer exists.
-        let exists = self.existing(&queue).is_ok();
-        self.indexes.timers.dead_letters.note_queue(&queue, exists);
+        let exists = self.existing_queue(&queue).is_ok();
+        self.indexes.timers.dead_letters.record_queue(&queue, exists);
         if queue != before {
             self.drop_if_gone(&before);
             self.follow_child_move(number, &queue);
         }
         self.rev.0 += 1;
-        let job = self.job_numbered(number);
+        let job = self.job_by_number(number);
         if change.delay.is_none() && !job.state().is_terminal() {
             changes.extend(self.indexes.change_of(&job));
         }
@@ -245,16 +245,16 @@ impl State {
     /// Restarts the job's delay from now, if the change includes a delay.
     fn restart_delay(&mut self, number: JobNumber, change: &JobChange, changes: &mut Vec<Change>) {
         let Some(delay) = change.delay else { return };
-        if self.job_numbered(number).has_step_to_retry() {
+        if self.job_by_number(number).has_step_to_retry() {
             self.end_step_backoffs(number);
         }
         let phase = self.phase_after(delay);
-        if let Phase::Blocked(_) = self.job_numbered(number).phase {
+        if let Phase::Blocked(_) = self.job_by_number(number).phase {
             let wake = match phase {
                 Phase::Scheduled(wake) => Some(wake),
                 _ => None,
             };
-            self.adjust(number, |job| job.phase = Phase::Blocked(wake));
+            self.edit_deadline(number, |job| job.phase = Phase::Blocked(wake));
         } else {
             self.transition(number, changes, |job| job.phase = phase);
         }
@@ -295,12 +295,12 @@ fn changed_attributes(job: &Job, change: &JobChange) -> Vec<EditedField> {
 
 impl Job {
     pub(crate) fn edits(&self) -> &[Edit] {
-        self.extras.as_ref().map_or(&[], |extras| &extras.edits)
+        self.optional_fields.as_ref().map_or(&[], |extras| &extras.edits)
     }
 
     /// Adds a change to the job's history.
     pub(crate) fn add_edit(&mut self, edit: Edit) {
-        let edits = &mut self.extras.get_or_insert_default().edits;
+        let edits = &mut self.optional_fields.get_or_insert_default().edits;
         if edits.len() >= EDITS_KEPT {
             edits.remove(0);
         }
@@ -311,7 +311,7 @@ impl Job {
 
     /// Restores the job's history from a snapshot.
     pub(crate) fn remember_edits(&mut self, edits: Vec<Edit>) {
-        self.extras.get_or_insert_default().edits = edits.into();
+        self.optional_fields.get_or_insert_default().edits = edits.into();
     }
 }
 

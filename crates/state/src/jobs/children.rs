@@ -23,12 +23,12 @@ const LOST: &str = "its last attempt timed out or lost its worker";
 
 fn was_lost(job: &Job) -> bool {
     let end = job.attempts.last().and_then(|attempt| attempt.ended.as_ref());
-    end.is_some_and(|end| matches!(end.how, AttemptEnd::Expired | AttemptEnd::WorkerDown))
+    end.is_some_and(|end| matches!(end.end, AttemptEnd::Expired | AttemptEnd::WorkerDown))
 }
 
 /// Whether a job's result is a string, and the progress has its worker's note that this attempt returned something else.
 fn is_result_text(job: &Job) -> bool {
-    let result = job.report().and_then(|report| report.result.as_ref());
+    let result = job.output().and_then(|report| report.result.as_ref());
     result.is_some_and(|result| result.starts_with(b"\"")) && job.has_changed_result()
 }
 
@@ -45,11 +45,11 @@ impl State {
 
     /// Updates the row and the sets of a job that has just finished or been retried.
     #[cold]
-    pub(crate) fn follow_family(&mut self, number: JobNumber, changes: &mut Vec<Change>) {
+    pub(crate) fn update_family(&mut self, number: JobNumber, changes: &mut Vec<Change>) {
         if let Some(key) = self.indexes.children.rows.get(&number) {
             self.follow_row(*key, number, changes);
         }
-        match self.job_numbered(number).state() {
+        match self.job_by_number(number).state() {
             JobState::Cancelled | JobState::Expired => self.edit_sets(number, ChildSet::cancel),
             JobState::Completed if !self.is_batch(number) => self.drop_sets(number, |_| true),
             _ => {}
@@ -57,15 +57,15 @@ impl State {
     }
 
     fn follow_row(&mut self, key: RowKey, child: JobNumber, changes: &mut Vec<Change>) {
-        let (job, Some(set)) = (self.job_numbered(child), self.child_set(key.0)) else { return };
-        let end = if let Phase::Ended(ending) = job.phase { Some(ending.how) } else { None };
+        let (job, Some(set)) = (self.job_by_number(child), self.child_set(key.0)) else { return };
+        let end = if let Phase::Ended(ending) = job.phase { Some(ending.end_state) } else { None };
         if end.is_none() && set.is_dropped() {
             // Otherwise the sweep would cancel what is now an ordinary job.
             return self.remove_row(key);
         }
-        let error_bytes = if self.is_short { SHORT_ERROR_BYTES } else { CHILD_ERROR_BYTES };
+        let error_bytes = if self.has_shortage { SHORT_ERROR_BYTES } else { CHILD_ERROR_BYTES };
         let mut text = match end {
-            Some(EndState::Completed) => job.report().and_then(|report| report.result.clone()),
+            Some(EndState::Completed) => job.output().and_then(|report| report.result.clone()),
             Some(EndState::Failed) if was_lost(&job) => Some(Bytes::from_static(LOST.as_bytes())),
             Some(EndState::Failed) => error_of(&job).map(|error| {
                 Bytes::copy_from_slice(error[..error.floor_char_boundary(error_bytes)].as_bytes())
@@ -87,8 +87,8 @@ impl State {
         });
         let mut is_first_or_last = false;
         self.edit_set(key.0, |set| {
-            *set.counts.of_mut(before) -= 1;
-            *set.counts.of_mut(after) += 1;
+            *set.counts.count_for_mut(before) -= 1;
+            *set.counts.count_for_mut(after) += 1;
             set.completed_rows += u32::from(result_bytes.is_some());
             set.result_bytes += result_bytes.unwrap_or(0);
             is_first_or_last = set.counts.unfinished == u32::from(after.is_none());
@@ -103,12 +103,12 @@ impl State {
         let Some(set) = self.child_set(id).filter(|set| !set.is_dropped() && !set.is_read) else {
             return;
         };
-        let (job, name) = (self.job_numbered(id.parent), set.name.clone());
+        let (job, name) = (self.job_by_number(id.parent), set.name.clone());
         let Some(wait) = job.saved().and_then(|saved| saved.wait(&name)) else { return };
         let is_signalled =
             set.is_over() && wait.status(self.promised_clock()) != WaitStatus::TimedOut;
-        let is_waiting =
-            job.current_wait().is_some_and(|it| it.name == name) && self.purged_as(&job).is_none();
+        let is_waiting = job.current_wait().is_some_and(|wait| wait.name == name)
+            && self.purged_as(&job).is_none();
         let is_batch = self.is_batch(id.parent);
         // The children's places are free for the items that a full queue has refused.
         let can_continue = set.counts.unfinished == 0
@@ -118,8 +118,8 @@ impl State {
             && job
                 .attempts
                 .last()
-                .and_then(|it| it.ended.as_ref())
-                .is_some_and(|it| it.how == AttemptEnd::Released);
+                .and_then(|attempt| attempt.ended.as_ref())
+                .is_some_and(|attempt_outcome| attempt_outcome.end == AttemptEnd::Released);
         if can_continue && self.version >= Version::NINTH && self.purged_as(&job).is_none() {
             self.deliver(id.parent, true, changes, |_| {});
         } else if is_signalled != wait.signal.is_some() {
@@ -161,7 +161,7 @@ impl State {
 
     /// Cancels the children that a parent waits for, if their deadline has passed. The parent may not run for a long time.
     pub(super) fn cancel_late_children(&mut self, parent: JobNumber) {
-        let job = self.job_numbered(parent);
+        let job = self.job_by_number(parent);
         let late = job.current_wait().filter(|wait| {
             self.version >= Version::NINTH
                 && wait.status(self.promised_clock()) == WaitStatus::TimedOut
@@ -173,8 +173,8 @@ impl State {
 
     /// Whether a retry of the parent would make a read set unread now. So would a retry of one of its children. If a grandparent
     /// has read the parent's failure, it may have compensated that, so only a retry from above is safe.
-    fn may_unread(&self, id: SetId, set: &ChildSet) -> bool {
-        let parent = self.job_numbered(id.parent);
+    fn retry_would_reopen_set(&self, id: SetId, set: &ChildSet) -> bool {
+        let parent = self.job_by_number(id.parent);
         self.version >= Version::NINTH
             && self.state_now(&parent).is_terminal()
             && set.is_reopened_after(parent.last_token())
@@ -183,8 +183,9 @@ impl State {
 
     /// Makes the set of a child unread, because the child is retried. The parent's own retry continues from there.
     pub(super) fn unread_set_of(&mut self, child: JobNumber) {
-        let read =
-            self.set_of_child(child).filter(|(id, set)| set.is_read && self.may_unread(*id, set));
+        let read = self
+            .set_of_child(child)
+            .filter(|(id, set)| set.is_read && self.retry_would_reopen_set(*id, set));
         let Some((id, name)) = read.map(|(id, set)| (id, set.name.clone())) else { return };
         self.edit_set(id, |set| (set.is_read, set.unhandled_in) = (false, None));
         if let Some(saved) = self.job_mut(id.parent).saved_mut() {
@@ -197,7 +198,7 @@ impl State {
     pub(crate) fn is_kept_for_parent(&self, child: JobNumber) -> bool {
         self.version >= Version::NINTH
             && self.set_of_child(child).is_some()
-            && self.job_numbered(child).state() != JobState::Completed
+            && self.job_by_number(child).state() != JobState::Completed
             && self.can_run_again(child)
     }
 
@@ -207,7 +208,7 @@ impl State {
         if !self.families.contains_key(&parent) {
             return;
         }
-        let (job, is_batch) = (self.job_numbered(parent), self.is_batch(parent));
+        let (job, is_batch) = (self.job_by_number(parent), self.is_batch(parent));
         let (last, runs) = (job.last_token(), job.dead_letter_of().is_none());
         let (mut reopened, now) = (Vec::new(), self.clock);
         self.edit_sets(parent, |set| {
@@ -273,7 +274,7 @@ impl State {
         let has_completed = job.state() == JobState::Completed;
         match self.set_of_child(job.number) {
             Some(_) if has_completed => Some(SavedRefusal::ChildCompleted),
-            Some((id, set)) if set.is_read && !self.may_unread(id, set) => {
+            Some((id, set)) if set.is_read && !self.retry_would_reopen_set(id, set) => {
                 Some(SavedRefusal::ChildRead)
             }
             _ => (has_completed && self.is_batch(job.number)).then_some(SavedRefusal::IsBatch),

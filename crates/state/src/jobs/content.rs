@@ -77,26 +77,26 @@ mod tests {
                 tags: [(name.to_owned(), value.to_owned())].into(),
                 ..job(id)
             };
-            let mut bench = Fixture::new();
-            bench.run(Command::Switch(Version::SIXTH)).unwrap();
-            bench.add(traced("gone", "1")).unwrap();
-            let grant = bench.claim();
-            bench.complete(&grant).unwrap();
-            bench.pass(bench.state.limits.retention_ms + 1);
-            bench.add(traced("old", "1")).unwrap();
-            assert!(bench.add(traced("old", "2")).is_err());
-            bench.run(Command::Switch(Version::SEVENTH)).unwrap();
-            bench.add(traced("new", "1")).unwrap();
-            let rev = bench.rev();
-            bench.add(traced("gone", "1")).unwrap();
+            let mut fixture = Fixture::new();
+            fixture.run(Command::SwitchVersion(Version::SIXTH)).unwrap();
+            fixture.add(traced("gone", "1")).unwrap();
+            let grant = fixture.claim();
+            fixture.complete(&grant).unwrap();
+            fixture.pass(fixture.state.limits.retention_ms + 1);
+            fixture.add(traced("old", "1")).unwrap();
+            assert!(fixture.add(traced("old", "2")).is_err());
+            fixture.run(Command::SwitchVersion(Version::SEVENTH)).unwrap();
+            fixture.add(traced("new", "1")).unwrap();
+            let rev = fixture.rev();
+            fixture.add(traced("gone", "1")).unwrap();
             for id in ["old", "new"] {
                 let is_ignored = !["Traceparent", "b3"].contains(&name);
-                bench.add(traced(id, "1")).unwrap();
-                assert_eq!(bench.add(traced(id, "2")).is_ok(), is_ignored, "{name} of {id}");
-                assert_eq!(bench.add(job(id)).is_ok(), is_ignored, "{name} of {id}");
-                assert!(bench.add(NewJob { priority: 1, ..traced(id, "1") }).is_err());
+                fixture.add(traced(id, "1")).unwrap();
+                assert_eq!(fixture.add(traced(id, "2")).is_ok(), is_ignored, "{name} of {id}");
+                assert_eq!(fixture.add(job(id)).is_ok(), is_ignored, "{name} of {id}");
+                assert!(fixture.add(NewJob { priority: 1, ..traced(id, "1") }).is_err());
             }
-            assert_eq!(bench.rev(), rev);
+            assert_eq!(fixture.rev(), rev);
         }
     }
 }

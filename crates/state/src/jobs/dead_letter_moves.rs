@@ -19,7 +19,7 @@ pub(crate) const MOVED_BY: &str = "dead_letters_to";
 
 /// The last queue that gave up on a job with this history, unless the job has moved again since.
 pub fn dead_letter_of(edits: &[Edit]) -> Option<&QueueName> {
-    let mut moves = edits.iter().filter_map(|edit| match edit.what.first()? {
+    let mut moves = edits.iter().filter_map(|edit| match edit.fields.first()? {
         EditedField::Queue(from) => Some((from, edit.by.as_deref())),
         _ => None,
     });
@@ -52,23 +52,25 @@ impl State {
     /// The queue to which a dead letter would move back. `None` for other jobs, and if that queue was deleted.
     pub fn source_of(&self, number: JobNumber) -> Option<&QueueName> {
         let source = self.jobs.stored(number)?.attributes().marks.as_ref()?.dead_letter_of.as_ref();
-        source.filter(|source| self.existing(source).is_ok())
+        source.filter(|source| self.existing_queue(source).is_ok())
     }
 
     /// Whether a job is a dead letter from a matching queue. With a token, that attempt must not be one of the dead letter.
     pub(crate) fn has_moved_from(
         &self,
-        kept: &FoundJobOrTombstone<'_>,
+        found: &FoundJobOrTombstone<'_>,
         token: Option<Token>,
         matches: impl Fn(&QueueName) -> bool,
     ) -> bool {
-        let Some(source) = kept.dead_letter_of().filter(|_| self.version >= Version::SEVENTH)
+        let Some(source) = found.dead_letter_of().filter(|_| self.version >= Version::SEVENTH)
         else {
             return false;
         };
-        match (kept, token) {
+        match (found, token) {
             (FoundJobOrTombstone::Job(job), Some(token))
-                if job.attempt_under(token).is_some_and(|it| it.has(AttemptFlags::DEAD_LETTER)) =>
+                if job
+                    .attempt_under(token)
+                    .is_some_and(|attempt| attempt.has(AttemptFlags::DEAD_LETTER)) =>
             {
                 // The dead-letter queue may have a dead-letter queue of its own.
                 dead_letter_of(job.edits()).is_some_and(|last| last != source && matches(last))
@@ -88,21 +90,21 @@ impl State {
             return self.move_without_mark(number, target, changes);
         }
         self.clear_stop(number);
-        let job = self.job_numbered(number);
+        let job = self.job_by_number(number);
         // A job can't move back to the queue that it is in.
         let source = job
             .dead_letter_of()
-            .filter(|it| **it != target)
+            .filter(|queue| **queue != target)
             .unwrap_or(&job.attributes.queue)
             .clone();
         let edit = Edit {
             at: self.wall,
             by: Some(MOVED_BY.into()),
-            what: vec![EditedField::Queue(job.attributes.queue.clone())],
+            fields: vec![EditedField::Queue(job.attributes.queue.clone())],
         };
         let marks = JobMarks { dead_letter_of: Some(source), ..JobMarks::default() };
         let (change, is_short) =
-            (JobChange { queue: Some(target), ..JobChange::default() }, self.is_short);
+            (JobChange { queue: Some(target), ..JobChange::default() }, self.has_shortage);
         self.apply_change(number, &change, marks, changes, |job| {
             if !is_short {
                 job.add_edit(edit);
@@ -121,13 +123,14 @@ impl State {
     ) {
         let too_old_at = self.too_old_at(self.queues.get(&target), Delay::None);
         if too_old_at.is_some() {
-            let former = Arc::clone(&self.job_numbered(number).attributes);
+            let former = Arc::clone(&self.job_by_number(number).attributes);
             let ageing = SharedAttributes { max_attempts: ATTEMPTS_UNLIMITED, ..(*former).clone() };
             self.job_mut(number).attributes = self.attributes.share(ageing);
             self.attributes.release(&former);
         }
         let mut change = JobChange { queue: Some(target), ..JobChange::default() };
-        if self.job_numbered(number).tags().is_some_and(|tags| tags.get(schedules::TAG).is_some()) {
+        if self.job_by_number(number).tags().is_some_and(|tags| tags.get(schedules::TAG).is_some())
+        {
             change.tags.insert(schedules::TAG.to_owned(), None);
         }
         let Some(edit) = self.edit_of(number, &change, Some(&MOVED_BY.into())) else { return };
@@ -164,9 +167,9 @@ impl State {
             return Err(Rejection::WrongState { job: id.clone(), state });
         }
         // A move would create the queue again, public and without its settings.
-        self.existing(&source)?;
+        self.existing_queue(&source)?;
         self.check_deadlock(number, &source, "back")?;
-        self.room(&source).take(job.size())?;
+        self.headroom(&source).take(job.size())?;
         self.check_needs(&job, &source)?;
         Ok((number, state, source))
     }
@@ -187,7 +190,7 @@ impl State {
         );
         if state.is_terminal() {
             self.mark(number, |marks| marks.is_moved_out = true);
-            self.put_back(number, Dependencies::Await, changes);
+            self.requeue(number, Dependencies::Await, changes);
         }
         Ok(CommandReply::JobChanged(CallEffect::First))
     }
@@ -212,16 +215,16 @@ mod tests {
     #[test]
     fn the_archive_gets_a_source_queue_only_from_version_7_on() {
         for version in [Version::SIXTH, Version::SEVENTH] {
-            let mut bench = Fixture::new();
-            bench.run(Command::Switch(version)).unwrap();
+            let mut fixture = Fixture::new();
+            fixture.run(Command::SwitchVersion(version)).unwrap();
             let mut configure =
                 ConfigureQueue::from(SetQueue::unchanged("default".parse().unwrap()));
             configure.retries.dead_letters_to = Patch::Set("dead".parse().unwrap());
-            bench.act(Action::ConfigureQueue(Box::new(configure))).unwrap();
-            bench.add(job("a")).unwrap();
-            let grant = bench.claim();
-            bench.fail(&grant, Retry::Never).unwrap();
-            let moved = bench.state.jobs.values().next().unwrap();
+            fixture.act(Action::ConfigureQueue(Box::new(configure))).unwrap();
+            fixture.add(job("a")).unwrap();
+            let grant = fixture.claim();
+            fixture.fail(&grant, Retry::Never).unwrap();
+            let moved = fixture.state.jobs.values().next().unwrap();
             assert!(moved.dead_letter_of().is_some());
             assert_eq!(moved.archived_view().dead_letter_of.is_some(), version == Version::SEVENTH);
         }

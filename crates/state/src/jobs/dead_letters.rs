@@ -70,7 +70,7 @@ pub struct DeadLettersView {
 pub(crate) struct DeadLetters {
     /// Sorted by the end of their retention.
     order: BTreeSet<LetterKey>,
-    by_queue: BTreeMap<QueueName, QueueLetters>,
+    by_queue: BTreeMap<QueueName, QueueDeadLetters>,
     /// The queues' ranks by their number of dead letters, and by their bytes.
     ranks: [BTreeSet<QueueRank>; 2],
     /// The queues that were deleted although they have dead letters. These dead letters are deleted too, because no
@@ -86,17 +86,20 @@ type QueueRank = (Reverse<u64>, LetterKey);
 
 /// The dead letters of one queue.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct QueueLetters {
+struct QueueDeadLetters {
     numbers: BTreeSet<JobNumber>,
     order: BTreeSet<LetterKey>,
     bytes: u64,
 }
 
-impl QueueLetters {
+impl QueueDeadLetters {
     /// Its entries in [`DeadLetters::ranks`]; none if it is empty.
     fn ranks(&self) -> impl Iterator<Item = QueueRank> {
         let used = [self.order.len() as u64, self.bytes];
-        self.order.first().into_iter().flat_map(move |oldest| used.map(|it| (Reverse(it), *oldest)))
+        self.order
+            .first()
+            .into_iter()
+            .flat_map(move |oldest| used.map(|used| (Reverse(used), *oldest)))
     }
 }
 
@@ -105,10 +108,10 @@ impl DeadLetters {
     pub(crate) fn insert(&mut self, retained_until: ClockMs, job: &Job, bytes: u64) {
         self.order.insert((retained_until, job.number));
         self.bytes += bytes;
-        self.edit_queue(&job.attributes.queue, |letters| {
-            letters.numbers.insert(job.number);
-            letters.order.insert((retained_until, job.number));
-            letters.bytes += bytes;
+        self.edit_queue(&job.attributes.queue, |dead_letters| {
+            dead_letters.numbers.insert(job.number);
+            dead_letters.order.insert((retained_until, job.number));
+            dead_letters.bytes += bytes;
         });
     }
 
@@ -116,30 +119,30 @@ impl DeadLetters {
     pub(crate) fn remove(&mut self, retained_until: ClockMs, job: &Job, bytes: u64) {
         self.order.remove(&(retained_until, job.number));
         self.bytes -= bytes;
-        self.edit_queue(&job.attributes.queue, |letters| {
-            letters.numbers.remove(&job.number);
-            letters.order.remove(&(retained_until, job.number));
-            letters.bytes -= bytes;
+        self.edit_queue(&job.attributes.queue, |dead_letters| {
+            dead_letters.numbers.remove(&job.number);
+            dead_letters.order.remove(&(retained_until, job.number));
+            dead_letters.bytes -= bytes;
         });
     }
 
-    fn edit_queue(&mut self, queue: &QueueName, edit: impl FnOnce(&mut QueueLetters)) {
-        let letters = self.by_queue.entry(queue.clone()).or_default();
-        for (ranks, rank) in self.ranks.iter_mut().zip(letters.ranks()) {
+    fn edit_queue(&mut self, queue: &QueueName, edit: impl FnOnce(&mut QueueDeadLetters)) {
+        let dead_letters = self.by_queue.entry(queue.clone()).or_default();
+        for (ranks, rank) in self.ranks.iter_mut().zip(dead_letters.ranks()) {
             ranks.remove(&rank);
         }
-        edit(letters);
-        for (ranks, rank) in self.ranks.iter_mut().zip(letters.ranks()) {
+        edit(dead_letters);
+        for (ranks, rank) in self.ranks.iter_mut().zip(dead_letters.ranks()) {
             ranks.insert(rank);
         }
-        if letters.order.is_empty() {
+        if dead_letters.order.is_empty() {
             self.by_queue.remove(queue);
             self.deleted_queues.remove(queue);
         }
     }
 
     /// Records whether a queue exists.
-    pub(crate) fn note_queue(&mut self, queue: &QueueName, exists: bool) {
+    pub(crate) fn record_queue(&mut self, queue: &QueueName, exists: bool) {
         if exists {
             self.deleted_queues.remove(queue);
         } else if self.by_queue.contains_key(queue) {
@@ -187,15 +190,15 @@ impl State {
     /// Whether a finished job stays after its retention, as a dead letter.
     pub(crate) fn becomes_dead_letter(&self, job: &Job) -> bool {
         let has_failed =
-            matches!(job.phase, Phase::Ended(ending) if ending.how == EndState::Failed);
+            matches!(job.phase, Phase::Ended(ending) if ending.end_state == EndState::Failed);
         has_failed
             && self.version >= Version::FOURTH
-            && self.existing(&job.attributes.queue).is_ok()
+            && self.existing_queue(&job.attributes.queue).is_ok()
     }
 
     /// Marks a failed job whose retention is over as a dead letter that stays.
     pub(crate) fn keep_dead_letter(&mut self, number: JobNumber) {
-        self.adjust(number, |job| {
+        self.edit_deadline(number, |job| {
             if let Phase::Ended(ending) = &mut job.phase {
                 ending.mark_past_retention();
             }
@@ -205,14 +208,14 @@ impl State {
     /// Returns the dead letter to delete next: first those of deleted queues, then those beyond the limits. The
     /// flag tells whether it's beyond the limits.
     fn next_dropped(&self) -> Option<(JobNumber, bool)> {
-        let letters = &self.indexes.timers.dead_letters;
-        let deleted = letters.first_of_deleted_queue().map(|number| (number, false));
-        let beyond = || letters.first_beyond(self.dead_letters.bounds, self.version);
+        let dead_letters = &self.indexes.timers.dead_letters;
+        let deleted = dead_letters.first_of_deleted_queue().map(|number| (number, false));
+        let beyond = || dead_letters.first_beyond(self.dead_letters.bounds, self.version);
         deleted.or_else(|| beyond().map(|number| (number, true)))
     }
 
     /// Whether a dead letter must and can be deleted now.
-    pub(crate) fn has_letter_to_drop(&self) -> bool {
+    pub(crate) fn has_dead_letter_to_drop(&self) -> bool {
         self.can_add_tombstones() && self.next_dropped().is_some()
     }
 
@@ -224,7 +227,7 @@ impl State {
             self.dead_letters.dropped += 1;
             self.on_dropped(number);
         }
-        self.bury(number);
+        self.replace_with_tombstone(number);
         true
     }
 
@@ -246,7 +249,7 @@ impl State {
         }
     }
 
-    pub(crate) fn bound_dead_letters(
+    pub(crate) fn set_dead_letter_limits(
         &mut self,
         bound: &SetDeadLetterLimits,
     ) -> Result<CommandReply, Rejection> {
@@ -264,7 +267,7 @@ impl State {
         if bounds != before {
             self.rev.0 += 1;
         }
-        Ok(CommandReply::DeadLettersBound(CallEffect::First))
+        Ok(CommandReply::DeadLetterLimitsSet(CallEffect::First))
     }
 }
 

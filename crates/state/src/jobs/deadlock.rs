@@ -45,7 +45,7 @@ impl State {
 
     /// The jobs that were added with this one, in their order. Empty if a move can't give the job new neighbours in a group.
     fn batch_to_check(&self, number: JobNumber) -> Vec<&Arc<Job>> {
-        let job = self.job_numbered(number);
+        let job = self.job_by_number(number);
         if self.version < Version::EIGHTH || !job.attributes.is_local || job.group().is_none() {
             return Vec::new();
         }
@@ -56,9 +56,9 @@ impl State {
 
         // A packed job has neither a group nor dependencies, so it is part of no cycle.
         let mut batch: Vec<_> =
-            earlier.take_while(came_with).filter_map(StoredJob::whole).collect();
+            earlier.take_while(came_with).filter_map(StoredJob::unpacked).collect();
         batch.reverse();
-        batch.extend(later.take_while(came_with).filter_map(StoredJob::whole));
+        batch.extend(later.take_while(came_with).filter_map(StoredJob::unpacked));
         batch
     }
 }
@@ -104,19 +104,21 @@ mod tests {
             depends_on: (n < last).then(|| id_of(&format!("j{}", n + 1))).into_iter().collect(),
             ..job_in(&format!("j{n}"), if n == 0 { "qa" } else { "qb" }, "t", 50)
         };
-        let mut bench = Fixture::new();
-        bench.run(Command::Switch(Version::EIGHTH)).unwrap();
-        let reach = QueueRestriction(Arc::new([QueuePattern::parse("q*").unwrap()].into()));
-        bench.run(reach.limit(Command::Add(Add { jobs: (0..=last).map(link).collect() }))).unwrap();
-        let moved = |bench: &mut Fixture, id: &str, queue: &str| {
+        let mut fixture = Fixture::new();
+        fixture.run(Command::SwitchVersion(Version::EIGHTH)).unwrap();
+        let restriction = QueueRestriction(Arc::new([QueuePattern::parse("q*").unwrap()].into()));
+        fixture
+            .run(restriction.limit(Command::Add(Add { jobs: (0..=last).map(link).collect() })))
+            .unwrap();
+        let moved = |fixture: &mut Fixture, id: &str, queue: &str| {
             let change = JobChange { queue: Some(queue.parse().unwrap()), ..JobChange::default() };
-            bench.act(Action::ChangeJob(Box::new(ChangeJob { job: id_of(id), change, by: None })))
+            fixture.act(Action::ChangeJob(Box::new(ChangeJob { job: id_of(id), change, by: None })))
         };
         for _ in ["blocked", "failed"] {
-            assert!(matches!(moved(&mut bench, "j0", "qb"), Err(Rejection::Invalid { .. })));
-            assert!(matches!(moved(&mut bench, "j999", "qa"), Err(Rejection::Invalid { .. })));
-            bench.run(Command::Cancel(Cancel { job: id_of("j5") })).unwrap();
+            assert!(matches!(moved(&mut fixture, "j0", "qb"), Err(Rejection::Invalid { .. })));
+            assert!(matches!(moved(&mut fixture, "j999", "qa"), Err(Rejection::Invalid { .. })));
+            fixture.run(Command::Cancel(Cancel { job: id_of("j5") })).unwrap();
         }
-        moved(&mut bench, "j0", "qc").unwrap();
+        moved(&mut fixture, "j0", "qc").unwrap();
     }
 }

@@ -20,7 +20,7 @@ const ENDED_SEARCHED: usize = 64;
 
 impl Job {
     /// Whether this job existed when `other` was added, or came with it.
-    pub(crate) fn was_there_for(&self, other: &Self) -> bool {
+    pub(crate) fn existed_when_added(&self, other: &Self) -> bool {
         self.number < other.number || self.added_at == other.added_at
     }
 }
@@ -31,7 +31,7 @@ pub(crate) struct Dependents {
     /// The blocked jobs.
     blocked: DependencyWaiters,
     /// The retried jobs that wait for dependencies ([`Phase::PutBack`]).
-    put_back: DependencyWaiters,
+    requeued: DependencyWaiters,
     /// The number of cancelled runs of each job and its descendants. While it has any, its end isn't passed on.
     held: BTreeMap<JobId, u32>,
     /// The version of the rules, which decides for which ended dependencies retried jobs wait.
@@ -50,13 +50,13 @@ struct DependencyWaiters {
 impl Dependents {
     /// The number of unmet dependencies of all jobs.
     pub(crate) fn len(&self) -> usize {
-        self.blocked.waiting.len() + self.put_back.waiting.len()
+        self.blocked.waiting.len() + self.requeued.waiting.len()
     }
 
     pub(crate) fn enter(&mut self, job: &Job) {
         match job.phase {
             Phase::Blocked(_) => self.blocked.enter(job),
-            Phase::PutBack | Phase::PutBackUntil(_) => self.put_back.enter(job),
+            Phase::PutBack | Phase::PutBackUntil(_) => self.requeued.enter(job),
             Phase::Ended(_) => self.on_end(job),
             _ => {}
         }
@@ -65,11 +65,11 @@ impl Dependents {
     pub(crate) fn leave(&mut self, job: &Job) {
         match job.phase {
             Phase::Blocked(_) => self.blocked.leave(job),
-            Phase::PutBack | Phase::PutBackUntil(_) => self.put_back.leave(job),
+            Phase::PutBack | Phase::PutBackUntil(_) => self.requeued.leave(job),
             // The dependency is retried: jobs that weren't updated yet keep waiting for it.
             Phase::Ended(_) => {
                 self.blocked.ended.remove(&job.id);
-                self.put_back.ended.remove(&job.id);
+                self.requeued.ended.remove(&job.id);
             }
             _ => {}
         }
@@ -81,14 +81,14 @@ impl Dependents {
             return;
         }
         self.blocked.on_end(&job.id);
-        if self.put_back.waiting.is_empty() {
+        if self.requeued.waiting.is_empty() {
             return;
         }
         if self.holds_retried_jobs(job) {
             // A restore indexes a job before it reads the history, which may show that the job is a dead letter.
-            self.put_back.ended.remove(&job.id);
+            self.requeued.ended.remove(&job.id);
         } else {
-            self.put_back.on_end(&job.id);
+            self.requeued.on_end(&job.id);
         }
     }
 
@@ -96,11 +96,11 @@ impl Dependents {
     pub(crate) fn hold(&mut self, id: &JobId) {
         *self.held.entry(id.clone()).or_default() += 1;
         self.blocked.ended.remove(id);
-        self.put_back.ended.remove(id);
+        self.requeued.ended.remove(id);
     }
 
     /// Undoes [`Dependents::hold`]. If the job has ended, [`Dependents::on_end`] must follow.
-    pub(crate) fn unhold(&mut self, id: &JobId) {
+    pub(crate) fn release_hold(&mut self, id: &JobId) {
         match self.held.get_mut(id) {
             Some(runs) if *runs > 1 => *runs -= 1,
             _ => _ = self.held.remove(id),
@@ -121,42 +121,44 @@ impl Dependents {
     /// Records that a finished job left the state, so that it can't be retried any more.
     pub(crate) fn on_gone(&mut self, id: &JobId) {
         self.blocked.on_end(id);
-        self.put_back.on_end(id);
+        self.requeued.on_end(id);
     }
 
     /// Removes a dependency that a job doesn't wait for any more.
     pub(crate) fn remove(&mut self, dependency: &JobId, job: JobNumber) {
         self.blocked.remove(dependency, job);
-        self.put_back.remove(dependency, job);
+        self.requeued.remove(dependency, job);
     }
 
     /// Returns the dependencies that jobs wait for.
     pub(crate) fn awaited(&self) -> BTreeSet<JobId> {
-        let waiting = self.blocked.waiting.iter().chain(&self.put_back.waiting);
+        let waiting = self.blocked.waiting.iter().chain(&self.requeued.waiting);
         waiting.map(|waiting| waiting.0.clone()).collect()
     }
 
     /// Whether any job waits for this one.
     pub(crate) fn awaits(&self, id: &JobId) -> bool {
-        [&self.blocked, &self.put_back].iter().any(|it| it.first_waiting_for(id).is_some())
+        [&self.blocked, &self.requeued]
+            .iter()
+            .any(|dependency_waiters| dependency_waiters.first_waiting_for(id).is_some())
     }
 
     /// Returns the jobs that wait for this one: the blocked jobs in add order, then the retried jobs.
-    pub(crate) fn of(&self, id: &JobId) -> impl Iterator<Item = JobNumber> + use<'_> {
+    pub(crate) fn get(&self, id: &JobId) -> impl Iterator<Item = JobNumber> + use<'_> {
         let pairs = (id.clone(), JobNumber(0))..=(id.clone(), JobNumber(u64::MAX));
         let blocked = self.blocked.waiting.range(pairs.clone());
-        blocked.chain(self.put_back.waiting.range(pairs)).map(|waiting| waiting.1)
+        blocked.chain(self.requeued.waiting.range(pairs)).map(|waiting| waiting.1)
     }
 
     /// Returns the next job to update and its dependency that has ended.
     pub(crate) fn next(&self) -> Option<(JobId, JobNumber)> {
-        self.blocked.next().or_else(|| self.put_back.next())
+        self.blocked.next().or_else(|| self.requeued.next())
     }
 
     /// Whether any job must be updated.
     #[inline]
     pub(crate) fn is_behind(&self) -> bool {
-        !(self.blocked.ended.is_empty() && self.put_back.ended.is_empty())
+        !(self.blocked.ended.is_empty() && self.requeued.ended.is_empty())
     }
 }
 
@@ -213,38 +215,39 @@ impl State {
         let is_strangers = |other: &Job| {
             (job.attributes.is_local || other.attributes.is_local)
                 && other.attributes.queue != job.attributes.queue
-                && !other.was_there_for(job)
+                && !other.existed_when_added(job)
         };
-        self.find(id)
-            .filter(|kept| !matches!(kept, FoundJobOrTombstone::Job(other) if is_strangers(other)))
+        self.find(id).filter(
+            |found| !matches!(found, FoundJobOrTombstone::Job(other) if is_strangers(other)),
+        )
     }
 
     /// The state of a job, as its dependents see it.
-    pub(crate) fn state_for_dependents(&self, kept: &FoundJobOrTombstone<'_>) -> JobState {
-        if let FoundJobOrTombstone::Job(job) = kept
+    pub(crate) fn state_for_dependents(&self, found: &FoundJobOrTombstone<'_>) -> JobState {
+        if let FoundJobOrTombstone::Job(job) = found
             && self.version >= Version::TENTH
             && job.state().is_terminal()
         {
             // A purged job keeps its lease until it is cleared.
-            let is_leased = self.job_numbered(job.number).lease().is_some();
+            let is_leased = self.job_by_number(job.number).lease().is_some();
             if is_leased || self.indexes.dependents.is_held(&job.id) {
                 return JobState::Running;
             }
         }
 
-        let has_moved = self.version >= Version::SEVENTH && kept.dead_letter_of().is_some();
-        if has_moved { JobState::Failed } else { kept.state() }
+        let has_moved = self.version >= Version::SEVENTH && found.dead_letter_of().is_some();
+        if has_moved { JobState::Failed } else { found.state() }
     }
 
     pub(crate) fn state_of_dependency(&self, id: &JobId) -> Option<JobState> {
-        self.find_or_moved(id).map(|kept| self.state_for_dependents(&kept))
+        self.find_or_moved(id).map(|found| self.state_for_dependents(&found))
     }
 
     /// At the switch to version 7: retried jobs that weren't updated yet keep waiting for their lost dependencies.
     pub(crate) fn keep_waiting_for_lost_dependencies(&mut self) {
-        let mut ended = std::mem::take(&mut self.indexes.dependents.put_back.ended);
+        let mut ended = std::mem::take(&mut self.indexes.dependents.requeued.ended);
         ended.retain(|id| !matches!(self.find(id), Some(FoundJobOrTombstone::Job(job)) if self.indexes.dependents.holds_retried_jobs(&job)));
-        self.indexes.dependents.put_back.ended = ended;
+        self.indexes.dependents.requeued.ended = ended;
     }
 
     /// Returns the status of a new job's dependencies. Dependencies that aren't in the state are part of the same
@@ -272,7 +275,7 @@ impl State {
     }
 
     /// Returns the status of the dependencies of a new job with `depends_min`, and the number of completed ones.
-    pub(crate) fn status_of_some(
+    pub(crate) fn status_with_depends_min(
         &self,
         new: &NewJob,
         least: u32,
@@ -285,7 +288,7 @@ impl State {
                 _ => _ = unmet.insert(dependency.clone()),
             }
         }
-        let status = match DependencyStatus::of(met, unmet.len(), least, new.on_dependency_failure)
+        let status = match DependencyStatus::new(met, unmet.len(), least, new.on_dependency_failure)
         {
             DependencyStatus::Met => InitialDependencyStatus::Met,
             DependencyStatus::Waiting => InitialDependencyStatus::Unmet(unmet),
@@ -296,7 +299,7 @@ impl State {
 
     /// Updates one job that waits for a dependency that has ended. `false` if there is none.
     pub(crate) fn settle_dependent(&mut self, changes: &mut Vec<Change>) -> bool {
-        self.settle(self.indexes.dependents.next(), changes)
+        self.resolve_next_dependent(self.indexes.dependents.next(), changes)
     }
 
     /// The same while children are being cancelled, which only the callbacks of unsuccessful jobs must wait for.
@@ -307,39 +310,43 @@ impl State {
         let waiters = &self.indexes.dependents.blocked;
         let mut ended = waiters.ended.iter().take(ENDED_SEARCHED);
         let found = ended.find(|id| self.state_of_dependency(id) == Some(JobState::Completed));
-        self.settle(
+        self.resolve_next_dependent(
             found.and_then(|id| Some((id.clone(), waiters.first_waiting_for(id)?))),
             changes,
         )
     }
 
-    fn settle(&mut self, next: Option<(JobId, JobNumber)>, changes: &mut Vec<Change>) -> bool {
+    fn resolve_next_dependent(
+        &mut self,
+        next: Option<(JobId, JobNumber)>,
+        changes: &mut Vec<Change>,
+    ) -> bool {
         let Some((dependency, number)) = next else { return false };
         if self.clear(number, changes) {
             return true; // A purged job no longer waits for anything.
         }
         let ended_as = self.state_of_dependency(&dependency).unwrap_or(JobState::Failed);
-        let job = self.job_numbered(number);
+        let job = self.job_by_number(number);
         match status_after(&job, &dependency, ended_as) {
             DependencyStatus::Failed(reason) => {
-                let failed = self.ending(EndState::Failed);
+                let failed = self.ended_phase(EndState::Failed);
                 self.transition(number, changes, |job| {
-                    job.report_mut().failure = Some(reason.into());
+                    job.output_mut().failure = Some(reason.into());
                     job.phase = failed;
                 });
             }
             DependencyStatus::Waiting => {
                 self.indexes.dependents.remove(&dependency, number);
                 let job = self.job_mut(number);
-                job.meet(&dependency);
-                if let Some(conditional) = job.conditional_mut() {
+                job.remove_unmet_dependency(&dependency);
+                if let Some(conditional) = job.conditions_mut() {
                     conditional.met += u32::from(ended_as == JobState::Completed);
                 }
             }
             DependencyStatus::Met => {
                 let freed = self.phase_after_dependencies(&job);
                 self.transition(number, changes, |job| {
-                    job.meet_all();
+                    job.clear_unmet_dependencies();
                     job.phase = freed;
                 });
                 self.restart_age(number);
@@ -421,8 +428,8 @@ fn status_after(job: &Job, dependency: &JobId, ended_as: JobState) -> Dependency
         job.relations().map(|relations| relations.on_dependency_failure).unwrap_or_default();
     let has_completed = ended_as == JobState::Completed;
     let left = job.unmet().count().saturating_sub(1);
-    if let Some((least, met)) = job.some_of_dependencies() {
-        return DependencyStatus::of(met + u32::from(has_completed), left, least, on_failure);
+    if let Some((least, met)) = job.depends_min_progress() {
+        return DependencyStatus::new(met + u32::from(has_completed), left, least, on_failure);
     }
     if !has_completed && on_failure == OnDependencyFailure::Fail {
         DependencyStatus::Failed(reason(dependency, ended_as))

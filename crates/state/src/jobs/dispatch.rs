@@ -17,7 +17,7 @@ use crate::{
 pub(crate) const KINDS_REPORTED_MAX: usize = 100;
 
 /// A claim gets no further job once the tags of its jobs have this many bytes, because every replica hashes them. A read
-/// ends there, too. Only [`crate::Command::AddTo`] brings jobs whose tags are long enough for that.
+/// ends there, too. Only [`crate::Command::AddToExistingQueue`] brings jobs whose tags are long enough for that.
 pub(crate) const TAG_BYTES_MAX: usize = 8 << 20;
 
 /// A claim gets no further job once its searches have compared this many sets of needs, or queues, with its worker's capacity.
@@ -69,7 +69,7 @@ impl State {
                 continue;
             }
             if self.version >= Version::SEVENTH && claim.max > 1 {
-                bytes += self.job_numbered(next.number()).claim_bytes();
+                bytes += self.job_by_number(next.number()).claim_bytes();
                 if !granted.is_empty()
                     && (bytes > CLAIM_BYTES_MAX || comparisons >= COMPARISONS_MAX)
                 {
@@ -82,11 +82,11 @@ impl State {
             let grant = self.grant(next.number(), claim, arguments, changes);
             if self.indexes.ready.has_shares() {
                 let served = self.jobs.get(next.number()).expect("the job was just leased");
-                self.indexes.ready.note_served(&served, &claim.work_types, !capacity.is_empty());
+                self.indexes.ready.record_served(&served, &claim.work_types, !capacity.is_empty());
             }
             if !capacity.is_empty() {
                 comparisons += self.restart_search(claim, &grant.queue, &mut search);
-            } else if self.indexes.loads.len() > 0 && self.job_numbered(next.number()).is_suspect()
+            } else if self.indexes.loads.len() > 0 && self.job_by_number(next.number()).is_suspect()
             {
                 // The search may remember the suspects of other queues.
                 search = ClaimSearch::default();
@@ -100,7 +100,7 @@ impl State {
         }
         self.indexes.ready.end_claim();
         if !granted.is_empty() {
-            self.note_claim(claim);
+            self.record_claim(claim);
         }
         Ok(CommandReply::Claimed(granted))
     }
@@ -109,9 +109,9 @@ impl State {
     fn restart_search(&self, claim: &Claim, queue: &QueueName, search: &mut ClaimSearch) -> usize {
         let Indexes { distinct_needs, loads, ready, .. } = &*self.indexes;
         if !claim.queues.is_empty() {
-            return distinct_needs.of(queue);
+            return distinct_needs.get(queue);
         }
-        if loads.of(&claim.worker).is_none() {
+        if loads.get(&claim.worker).is_none() {
             return distinct_needs.len();
         }
         *search = ClaimSearch::default();
@@ -122,7 +122,7 @@ impl State {
         &mut self,
         number: JobNumber,
         claim: &Claim,
-        arguments: u64,
+        claim_hash: u64,
         changes: &mut Vec<Change>,
     ) -> Grant {
         let token = Token(self.rev.0 + 1); // the revision after the transition
@@ -140,19 +140,20 @@ impl State {
                     token,
                     worker: claim.worker.clone(),
                     request_id: claim.request_id.clone(),
-                    arguments,
+                    claim_hash,
                     claimed_at: wall,
                     flags: AttemptFlags::default(),
                     ended: None,
                 },
                 version,
             );
-            is_plain = job.extras.is_none() && job.attributes.marks.is_none() && !job.ages();
+            is_plain =
+                job.optional_fields.is_none() && job.attributes.marks.is_none() && !job.ages();
             if !is_plain && version >= Version::SEVENTH && job.dead_letter_of().is_some() {
                 job.flag_last_attempt(AttemptFlags::DEAD_LETTER);
             }
             let mut granted_ms = claim.lease_ms.map_or(job.attributes.lease_ms, lease::in_range);
-            if let Some(conditional) = job.conditional_mut()
+            if let Some(conditional) = job.conditions_mut()
                 && let Some(run_max_ms) = conditional.run_max_ms
             {
                 granted_ms = granted_ms.min(run_max_ms);
@@ -174,7 +175,7 @@ impl State {
         self.indexes.remember(number, token, claim);
         let mut grant = grant.expect("the job was just leased");
         if !is_plain {
-            self.complete_grant(&mut grant, &self.job_numbered(number));
+            self.complete_grant(&mut grant, &self.job_by_number(number));
         }
         grant
     }
@@ -187,14 +188,15 @@ impl State {
             grant.max_attempts = self.attempt_limit(job).max(grant.attempt);
         }
         if self.version >= Version::EIGHTH {
-            grant.run_max_ms = GrantTimeLimit(job.conditional().and_then(|it| it.run_max_ms));
+            grant.run_max_ms =
+                GrantTimeLimit(job.conditions().and_then(|conditions| conditions.run_max_ms));
         }
     }
 
     /// Reacts to a change in the number of leased jobs of a limited queue, which was `before`. Each freed slot is
     /// announced, even if others are free too, because a claim that was woken before may take only one job.
     pub(crate) fn on_leased(&mut self, queue: &QueueName, before: u64, changes: &mut Vec<Change>) {
-        let leased = self.indexes.counts.of(queue).leased();
+        let leased = self.indexes.counts.get(queue).leased();
         if leased != before {
             self.open_or_close(queue);
         }
@@ -205,10 +207,10 @@ impl State {
         }
         let kinds = || self.indexes.ready.kinds(queue);
         match kinds() {
-            Some(told)
+            Some(results)
                 if kinds().is_some_and(|mut kinds| kinds.nth(KINDS_REPORTED_MAX).is_none()) =>
             {
-                changes.extend(told.map(|work_type| Change::Ready {
+                changes.extend(results.map(|work_type| Change::Ready {
                     queue: queue.clone(),
                     work_type: work_type.clone(),
                 }));
@@ -224,7 +226,7 @@ impl State {
     /// Opens or closes a queue according to its settings and leased jobs. Returns whether its ready jobs have just
     /// become available.
     pub(crate) fn open_or_close(&mut self, queue: &QueueName) -> bool {
-        let leased = self.indexes.counts.of(queue).leased();
+        let leased = self.indexes.counts.get(queue).leased();
         let is_open = self.queues.get(queue).is_none_or(|record| record.is_open(leased))
             && !self.is_lowering_share_limit(queue);
         let ready = &mut self.indexes.ready;
@@ -240,7 +242,7 @@ impl Job {
     fn claim_bytes(&self) -> usize {
         self.payload.len()
             + self.tags().map_or(0, Tags::bytes)
-            + self.share().map_or(0, |it| it.as_str().len())
+            + self.share().map_or(0, |share| share.as_str().len())
     }
 }
 

@@ -27,7 +27,7 @@ pub(crate) struct ValidatedJobs {
     /// The conditions of the first jobs; the remaining jobs have none.
     conditions: Vec<Conditions>,
     /// The content hash of each job; `None` for duplicates.
-    new: Vec<Option<u64>>,
+    content_hashes: Vec<Option<u64>>,
     /// See [`SharedAttributes::is_local`].
     are_local: bool,
 }
@@ -41,13 +41,13 @@ impl State {
         private: &BTreeSet<QueueName>,
         changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
-        let checked = self.check(jobs, conditions, modes)?;
-        self.add_checked(checked, modes, private, changes).map(CommandReply::Added)
+        let checked = self.validate_jobs(jobs, conditions, modes)?;
+        self.add_validated(checked, modes, private, changes).map(CommandReply::Added)
     }
 
     /// Adds jobs if their queues have capacity for them.
     #[inline]
-    pub(crate) fn add_checked(
+    pub(crate) fn add_validated(
         &mut self,
         checked: ValidatedJobs,
         modes: &[Option<OnDuplicate>],
@@ -56,9 +56,9 @@ impl State {
     ) -> Result<Vec<AddedJob>, Rejection> {
         // Checked after idempotency, so that repeats get their reply even when the queue accepts no new jobs.
         if checked.has_new() && !self.can_add_tombstones() {
-            return Err(self.full());
+            return Err(self.tombstones_full_error());
         }
-        if !self.indexes.bounds.on_adds.is_empty() || !checked.conditions.is_empty() {
+        if !self.indexes.limited_queues.on_adds.is_empty() || !checked.conditions.is_empty() {
             let merges = if modes.is_empty() {
                 BTreeMap::new()
             } else {
@@ -73,50 +73,55 @@ impl State {
     /// The reply to a command that adds only jobs which exist already; `None` for all other commands. Such a repeat changes
     /// nothing, so it can be served while the log has no space for it.
     pub fn repeated_add(&self, command: &Command) -> Option<CommandReply> {
-        let reach = if let Command::Within(within) = command { Some(&within.reach) } else { None };
+        let restriction = if let Command::Restricted(within) = command {
+            Some(&within.restriction)
+        } else {
+            None
+        };
         let is_in_reach = |id| {
-            reach.is_none_or(|reach| match self.merged_add(id) {
-                Some(merged) => reach.has(&merged.answer.queue),
+            restriction.is_none_or(|restriction| match self.merged_add(id) {
+                Some(merged) => restriction.has(&merged.reply.queue),
                 None => {
-                    self.find(id).is_some_and(|kept| reach.has_job(&kept))
-                        || self.find_moved(reach, id).is_some()
+                    self.find(id).is_some_and(|found| restriction.has_job(&found))
+                        || self.find_moved(restriction, id).is_some()
                 }
             })
         };
-        if let Command::AddTo(add) = command.inner() {
-            let is_own = !matches!(command, Command::Within(it) if !it.reach.has(&add.job.queue));
-            let conditions = Some(&add.conditions).filter(|it| !it.is_empty());
+        if let Command::AddToExistingQueue(add) = command.inner() {
+            let is_own = !matches!(command, Command::Restricted(restricted) if !restricted.restriction.has(&add.job.queue));
+            let conditions = Some(&add.conditions).filter(|conditions| !conditions.is_empty());
             let is_known = self
                 .content_hash_of(&add.job.id)
                 .is_some_and(|known| self.has_content(known, &add.job, conditions))
                 && is_in_reach(&add.job.id);
-            let by_id = || is_known.then(|| self.added_to(&add.job.id, CallEffect::Duplicate));
-            return self.added_with_key(add).filter(|_| is_own).or_else(by_id);
+            let by_id =
+                || is_known.then(|| self.added_to_reply(&add.job.id, CallEffect::Duplicate));
+            return self.reply_for_add_key(add).filter(|_| is_own).or_else(by_id);
         }
         let crate::NewJobs { jobs, conditions, .. } = command.added()?;
         let repeated = jobs.iter().enumerate().map(|(index, job)| {
-            let conditions = conditions.get(index).filter(|it| !it.is_empty());
+            let conditions = conditions.get(index).filter(|conditions| !conditions.is_empty());
             let is_same = self.has_content(self.content_hash_of(&job.id)?, job, conditions);
-            (is_same && is_in_reach(&job.id)).then(|| self.duplicate_of(job, reach))
+            (is_same && is_in_reach(&job.id)).then(|| self.duplicate_reply(job, restriction))
         });
         repeated.collect::<Option<_>>().map(CommandReply::Added)
     }
 
-    fn duplicate_of(&self, new: &NewJob, reach: Option<&QueueRestriction>) -> AddedJob {
+    fn duplicate_reply(&self, new: &NewJob, restriction: Option<&QueueRestriction>) -> AddedJob {
         if let Some(merged) = self.merged_add(&new.id) {
-            return merged.answer.clone();
+            return merged.reply.clone();
         }
         // Only a moved dead letter can be out of reach here.
-        let kept = self
+        let found = self
             .find_anywhere(&new.id)
-            .filter(|kept| reach.is_none_or(|reach| reach.has_job(kept)));
+            .filter(|found| restriction.is_none_or(|restriction| restriction.has_job(found)));
         AddedJob {
-            state: kept.map_or(JobState::Failed, |kept| kept.state()),
+            state: found.map_or(JobState::Failed, |found| found.state()),
             id: new.id.clone(),
             queue: new.queue.clone(),
             work_type: new.work_type.clone(),
             priority: new.priority,
-            once: CallEffect::Duplicate,
+            effect: CallEffect::Duplicate,
         }
     }
 
@@ -126,15 +131,15 @@ impl State {
         number: JobNumber,
         checked: &ValidatedJobs,
     ) -> Result<(), Rejection> {
-        if self.version != Version::NINTH || self.indexes.bounds.on_adds.is_empty() {
+        if self.version != Version::NINTH || self.indexes.limited_queues.on_adds.is_empty() {
             return Ok(());
         }
-        let job = self.job_numbered(number);
+        let job = self.job_by_number(number);
         for (queue, (jobs, bytes)) in checked.new_by_queue(&BTreeMap::new()) {
             // A child's place is only lent to its family.
             let takes_place = jobs == 1 && bytes <= job.size() && *queue == job.attributes.queue;
             if !takes_place || self.set_of_child(number).is_some() {
-                self.room(queue).check_follow_ups()?;
+                self.headroom(queue).check_follow_ups()?;
             }
         }
         Ok(())
@@ -147,36 +152,38 @@ impl State {
         checked: &ValidatedJobs,
         merges: &BTreeMap<u32, u64>,
     ) -> Result<(), Rejection> {
-        if self.indexes.bounds.on_adds.is_empty() {
+        if self.indexes.limited_queues.on_adds.is_empty() {
             return Ok(());
         }
         for (index, job) in checked.new_jobs().filter(|(index, _)| merges.get(index) != Some(&0)) {
-            self.room(&job.queue).check_size(index, job.payload.bytes.len() as u64)?;
+            self.headroom(&job.queue).check_size(index, job.payload.bytes.len() as u64)?;
         }
         for (queue, (jobs, bytes)) in checked.new_by_queue(merges) {
             match (jobs, bytes) {
                 (0, 0) => {}
-                (0, _) => self.room(queue).take_bytes(bytes)?,
-                _ => self.room(queue).take_all(jobs, bytes)?,
+                (0, _) => self.headroom(queue).take_bytes(bytes)?,
+                _ => self.headroom(queue).take_all(jobs, bytes)?,
             }
         }
         Ok(())
     }
 
     /// Checks that all jobs may be added. Otherwise returns the reason for the first invalid job.
-    pub(crate) fn check(
+    pub(crate) fn validate_jobs(
         &self,
         jobs: Vec<NewJob>,
         conditions: Vec<Conditions>,
         modes: &[Option<OnDuplicate>],
     ) -> Result<ValidatedJobs, Rejection> {
-        let mut new = Vec::with_capacity(jobs.len());
+        let mut content_hashes = Vec::with_capacity(jobs.len());
         let mut in_batch: BTreeMap<&JobId, u64> = BTreeMap::new();
-        let (names, may_have_duplicates) = (names_in(&jobs), may_have_duplicates(&jobs));
+        let (names, may_have_duplicates) =
+            (ids_for_dependencies(&jobs), may_have_duplicates(&jobs));
         for (index, job) in (0..).zip(&jobs) {
-            let job_conditions = conditions.get(index as usize).filter(|it| !it.is_empty());
+            let job_conditions =
+                conditions.get(index as usize).filter(|conditions| !conditions.is_empty());
             check_fields(index, job, job_conditions)?;
-            self.check_reach(index, job)?;
+            self.check_job_restriction(index, job)?;
             let content_hash = self.content_hash(job, job_conditions);
             let known = self.content_hash_of(&job.id).or_else(|| in_batch.get(&job.id).copied());
             if known.is_some_and(|known| {
@@ -191,14 +198,19 @@ impl State {
             if may_have_duplicates {
                 in_batch.insert(&job.id, content_hash);
             }
-            new.push(known.is_none().then_some(content_hash));
+            content_hashes.push(known.is_none().then_some(content_hash));
         }
         let has_names = !names.is_empty();
         if has_names || !modes.is_empty() {
             self.check_keys(&jobs, modes)?;
         }
-        let checked = ValidatedJobs { jobs, conditions, new, are_local: self.reach.is_some() };
-        if has_names { checked.without_cycles() } else { Ok(checked) }
+        let checked = ValidatedJobs {
+            jobs,
+            conditions,
+            content_hashes,
+            are_local: self.restriction.is_some(),
+        };
+        if has_names { checked.check_no_cycles() } else { Ok(checked) }
     }
 
     /// Checks that all dependencies of a job exist, in the state or in the same list.
@@ -231,7 +243,9 @@ impl State {
         let mut new: BTreeMap<&QueueName, BTreeSet<&Needs>> = BTreeMap::new();
         for (index, job) in checked.new_jobs().filter(|(index, _)| !merges.contains_key(index)) {
             let job_conditions = checked.conditions.get(index as usize);
-            let Some(needs) = job_conditions.map(|it| &it.needs).filter(|needs| !needs.is_empty())
+            let Some(needs) = job_conditions
+                .map(|conditions| &conditions.needs)
+                .filter(|needs| !needs.is_empty())
             else {
                 continue;
             };
@@ -240,7 +254,7 @@ impl State {
             }
         }
         let is_too_much = |(queue, new): &(&QueueName, BTreeSet<&Needs>)| {
-            self.indexes.distinct_needs.of(queue) + new.len() > NEEDS_A_QUEUE_MAX
+            self.indexes.distinct_needs.get(queue) + new.len() > NEEDS_A_QUEUE_MAX
         };
         match new.into_iter().find(is_too_much) {
             None => Ok(()),
@@ -274,7 +288,7 @@ impl State {
         let mut added = Vec::with_capacity(checked.jobs.len());
         let has_conditions = !checked.conditions.is_empty();
         let mut conditions = checked.conditions.into_iter();
-        for (mut new, content_hash) in checked.jobs.into_iter().zip(checked.new) {
+        for (mut new, content_hash) in checked.jobs.into_iter().zip(checked.content_hashes) {
             let job_conditions = if has_conditions { conditions.next() } else { None };
             let reply = match content_hash {
                 Some(content_hash) => {
@@ -296,15 +310,16 @@ impl State {
                         self.remove_dead_letter(&new.id);
                     }
                     if !private.is_empty() && private.contains(&new.queue) {
-                        self.make_private_queue(&new.queue);
+                        self.ensure_private_queue(&new.queue);
                     }
-                    let mut job = self.job_of(new, job_conditions, content_hash, checked.are_local);
+                    let mut job =
+                        self.build_job(new, job_conditions, content_hash, checked.are_local);
                     if not_before.is_some() {
                         job.edit_holds(|holds| holds.not_before = not_before);
                     }
                     self.insert(job, changes)
                 }
-                None => self.duplicate_of(&new, self.reach.as_ref()),
+                None => self.duplicate_reply(&new, self.restriction.as_ref()),
             };
             added.push(reply);
         }
@@ -314,27 +329,27 @@ impl State {
     #[inline]
     fn insert(&mut self, job: Job, changes: &mut Vec<Change>) -> AddedJob {
         let added = job.as_added(CallEffect::First);
-        self.make_queue(&job.attributes.queue);
+        self.ensure_queue(&job.attributes.queue);
         self.indexes.add(&job, None);
         self.next_job.0 += 1;
         self.rev.0 += 1;
         changes.extend(self.indexes.change_of(&job));
-        if let Some(watched) = &mut self.watched {
-            watched.extend(Transition::of_added(&job, self.rev));
+        if let Some(watched) = &mut self.transitions {
+            watched.extend(Transition::from_added(&job, self.rev));
         }
         self.jobs.insert(job.number, Arc::new(job));
         added
     }
 
-    fn job_of(
+    fn build_job(
         &mut self,
         new: NewJob,
         conditions: Option<Conditions>,
         content_hash: u64,
         is_local: bool,
     ) -> Job {
-        let mut conditional = conditions.and_then(|conditions| self.conditional_of(conditions));
-        let (phase, relations, report) = self.initial_phase(&new, &mut conditional);
+        let mut conditions = conditions.and_then(|conditions| self.store_conditions(conditions));
+        let (phase, relations, output) = self.initial_phase(&new, &mut conditions);
         let queue = self.queues.get(&new.queue);
         let defaults = queue.map(|record| &record.settings);
         let lease_ms = new.lease_ms.or(defaults.and_then(|defaults| defaults.default_lease_ms));
@@ -345,10 +360,10 @@ impl State {
                 let is_due = matches!(phase, Phase::Pending | Phase::Scheduled(_));
                 if is_due && self.version >= Version::SEVENTH {
                     marks = JobMarks {
-                        max_age_ms: queue.and_then(|it| it.retry_policy.max_age_ms),
+                        max_age_ms: queue.and_then(|record| record.retry_policy.max_age_ms),
                         ..JobMarks::default()
                     }
-                    .kept();
+                    .into_stored();
                 }
                 (
                     Some(ATTEMPTS_UNLIMITED),
@@ -356,7 +371,8 @@ impl State {
                 )
             }
             _ => (
-                new.max_attempts.or(defaults.and_then(|it| it.max_attempts)),
+                new.max_attempts
+                    .or(defaults.and_then(|queue_settings| queue_settings.max_attempts)),
                 new.expires_in_ms.map(|ms| self.promised_clock().after(ms)),
             ),
         };
@@ -372,11 +388,11 @@ impl State {
             marks,
         });
         let extras = OptionalFields {
-            tags: Tags::of(&new.tags),
+            tags: Tags::new(&new.tags),
             expires_at,
             relations,
-            report,
-            conditional,
+            output,
+            conditions,
             edits: ThinVec::new(),
             waiting_since: WallMs(0),
         };
@@ -391,12 +407,12 @@ impl State {
             added_at: self.wall,
             phase,
             attempts: ThinVec::new(),
-            extras: extras.kept(),
+            optional_fields: extras.into_stored(),
         }
     }
 
     /// Returns the stored form of a new job's conditions; `None` if there are none.
-    fn conditional_of(&mut self, conditions: Conditions) -> Option<Box<ConditionState>> {
+    fn store_conditions(&mut self, conditions: Conditions) -> Option<Box<ConditionState>> {
         if conditions.is_empty() {
             return None;
         }
@@ -433,7 +449,7 @@ impl State {
         });
         let status = match conditional.as_deref_mut() {
             Some(ConditionState { depends_min: Some(least), met, .. }) => {
-                let (status, completed) = self.status_of_some(new, *least);
+                let (status, completed) = self.status_with_depends_min(new, *least);
                 *met = completed;
                 status
             }
@@ -452,7 +468,7 @@ impl State {
             InitialDependencyStatus::Failed(reason) => {
                 let report =
                     WorkerOutput { failure: Some(reason.into()), ..WorkerOutput::default() };
-                let mut failed = self.ending(EndState::Failed);
+                let mut failed = self.ended_phase(EndState::Failed);
                 if let Some(run_at) = delayed.run_at().filter(|_| self.version >= Version::EIGHTH) {
                     failed.keep_delay(run_at);
                 }
@@ -474,7 +490,7 @@ impl State {
         }
     }
 
-    pub(crate) fn full(&self) -> Rejection {
+    pub(crate) fn tombstones_full_error(&self) -> Rejection {
         let room_at = self.tombstones.oldest().map_or(self.clock, |(until, _)| until);
         Rejection::Full {
             reason: "too many jobs have finished lately: every tombstone is taken".into(),
@@ -495,7 +511,7 @@ fn may_have_duplicates(jobs: &[NewJob]) -> bool {
 }
 
 /// Returns the ids of a list if any of its jobs has dependencies, otherwise an empty set.
-fn names_in(jobs: &[NewJob]) -> BTreeSet<&JobId> {
+fn ids_for_dependencies(jobs: &[NewJob]) -> BTreeSet<&JobId> {
     if jobs.iter().all(|job| job.depends_on.is_empty()) {
         return BTreeSet::new();
     }
@@ -505,27 +521,27 @@ fn names_in(jobs: &[NewJob]) -> BTreeSet<&JobId> {
 impl Job {
     /// The job in the reply to an add.
     #[inline]
-    pub(crate) fn as_added(&self, once: CallEffect) -> AddedJob {
+    pub(crate) fn as_added(&self, effect: CallEffect) -> AddedJob {
         AddedJob {
             id: self.id.clone(),
             queue: self.attributes.queue.clone(),
             work_type: self.attributes.work_type.clone(),
             priority: self.attributes.priority,
             state: self.state(),
-            once,
+            effect,
         }
     }
 }
 
 impl ValidatedJobs {
     /// Makes the jobs local.
-    pub(crate) fn local(self) -> Self {
+    pub(crate) fn into_local(self) -> Self {
         Self { are_local: true, ..self }
     }
 
     /// Checks that each job has its own new id, which is also not `other`.
     pub(super) fn check_are_new(&self, other: &JobId) -> Result<(), Rejection> {
-        let mut jobs = (0..).zip(&self.jobs).zip(&self.new);
+        let mut jobs = (0..).zip(&self.jobs).zip(&self.content_hashes);
         match jobs.find(|((_, job), hash)| hash.is_none() || job.id == *other) {
             Some(((index, job), _)) => Err(Rejection::JobIdConflict { job: job.id.clone(), index }),
             None => Ok(()),
@@ -533,7 +549,7 @@ impl ValidatedJobs {
     }
 
     fn has_new(&self) -> bool {
-        self.new.iter().any(Option::is_some)
+        self.content_hashes.iter().any(Option::is_some)
     }
 
     /// Returns the number of new jobs and their payload bytes for each queue.
@@ -550,17 +566,17 @@ impl ValidatedJobs {
 
     /// Returns the new jobs with their positions in the list.
     fn new_jobs(&self) -> impl Iterator<Item = (u32, &NewJob)> {
-        let jobs = (0..).zip(&self.jobs).zip(&self.new);
+        let jobs = (0..).zip(&self.jobs).zip(&self.content_hashes);
         jobs.filter(|(_, content_hash)| content_hash.is_some()).map(|(job, _)| job)
     }
 
-    fn without_cycles(self) -> Result<Self, Rejection> {
-        let (places, jobs): (Vec<u32>, Vec<&NewJob>) = self.new_jobs().unzip();
+    fn check_no_cycles(self) -> Result<Self, Rejection> {
+        let (positions, jobs): (Vec<u32>, Vec<&NewJob>) = self.new_jobs().unzip();
         match dependency::find_cycle(&jobs, self.are_local) {
             None => Ok(self),
-            Some(place) => Err(Rejection::DependencyCycle {
-                index: places[place],
-                job: jobs[place].id.clone(),
+            Some(position) => Err(Rejection::DependencyCycle {
+                index: positions[position],
+                job: jobs[position].id.clone(),
             }),
         }
     }
@@ -575,7 +591,7 @@ pub(crate) fn check_fields(
     let reason = |field: &str, reason: String| {
         Err(Rejection::Invalid { index, field: field.into(), reason: reason.into() })
     };
-    if let Some((field, fault)) = conditions.and_then(|conditions| conditions.fault(job)) {
+    if let Some((field, fault)) = conditions.and_then(|conditions| conditions.invalid_field(job)) {
         return reason(field, fault);
     }
     if job.priority > PRIORITY_MAX {

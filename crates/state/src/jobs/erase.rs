@@ -30,8 +30,8 @@ pub struct ErasedJobs {
 /// Jobs that a node has found in an archive.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct EraseArchived {
-    /// The request as text, as in [`crate::BulkCommand::asked`].
-    pub asked: Arc<str>,
+    /// The request as text, as in [`crate::BulkCommand::filter_text`].
+    pub filter_text: Arc<str>,
     /// The jobs, at most 1000.
     pub jobs: Vec<ArchivedJob>,
 }
@@ -139,7 +139,7 @@ impl State {
                 if erases {
                     self.remove_result(tombstone);
                 }
-                return Ok(CommandReply::Discarded { once: CallEffect::Duplicate, count: 0 });
+                return Ok(CommandReply::Discarded { effect: CallEffect::Duplicate, count: 0 });
             }
         };
         // A purged job has ended, but may not be cleared yet.
@@ -152,18 +152,21 @@ impl State {
     pub(crate) fn discard_jobs(
         &mut self,
         discard: &DiscardJobs,
-        reach: Option<&QueueRestriction>,
+        restriction: Option<&QueueRestriction>,
     ) -> Result<CommandReply, Rejection> {
-        self.existing(&discard.queue)?;
+        self.existing_queue(&discard.queue)?;
         if !(1..=RETRY_MAX).contains(&discard.limit) {
             return Err(invalid("limit", format!("must be 1 to {RETRY_MAX}")));
         }
         let counts = self.indexes.counts.queues.get(&discard.queue);
-        let failed = counts.into_iter().flat_map(|it| it.in_terminal_state(JobState::Failed));
-        let failed = failed.filter(|number| self.is_within(reach, *number, &BulkAction::Discard));
+        let failed = counts
+            .into_iter()
+            .flat_map(|queue_counts| queue_counts.in_terminal_state(JobState::Failed));
+        let failed =
+            failed.filter(|number| self.is_within(restriction, *number, &BulkAction::Discard));
         let mut dependencies = 0;
         let fits = |number: &JobNumber| {
-            dependencies += self.job_numbered(*number).depends_on().len();
+            dependencies += self.job_by_number(*number).depends_on().len();
             dependencies <= DISCARDED_DEPENDENCIES_MAX || self.version < Version::SEVENTH
         };
         let chosen: Vec<JobNumber> = failed.take(discard.limit as usize).take_while(fits).collect();
@@ -172,7 +175,7 @@ impl State {
 
     fn discard_all(&mut self, numbers: &[JobNumber]) -> Result<CommandReply, Rejection> {
         if numbers.len() as u64 > self.free_tombstone_slots() {
-            return Err(self.full());
+            return Err(self.tombstones_full_error());
         }
         if !numbers.is_empty() {
             self.rev.0 += 1;
@@ -181,10 +184,10 @@ impl State {
             if self.version >= Version::TENTH {
                 self.erase(*number);
             } else {
-                self.bury(*number);
+                self.replace_with_tombstone(*number);
             }
         }
-        Ok(CommandReply::Discarded { once: CallEffect::First, count: numbers.len() as u64 })
+        Ok(CommandReply::Discarded { effect: CallEffect::First, count: numbers.len() as u64 })
     }
 
     /// Replaces a finished job with a tombstone, and keeps nothing else of it.
@@ -194,9 +197,9 @@ impl State {
         }
 
         let tombstone = self.tombstones.next();
-        self.bury(number);
+        self.replace_with_tombstone(number);
         self.remove_result(tombstone);
-        self.departed.0.pop();
+        self.removed_jobs.0.pop();
         self.erased.insert(number);
     }
 
@@ -204,7 +207,7 @@ impl State {
     pub(crate) fn erase_archived(
         &mut self,
         erase: &EraseArchived,
-        reach: Option<&QueueRestriction>,
+        restriction: Option<&QueueRestriction>,
     ) -> Result<CommandReply, Rejection> {
         if erase.jobs.len() > RETRY_MAX as usize {
             return Err(invalid("jobs", format!("must be at most {RETRY_MAX}")));
@@ -220,7 +223,7 @@ impl State {
 
             // A later job of another queue may have the id.
             let is_own =
-                |found: &FoundJobOrTombstone<'_>| reach.is_none_or(|own| own.has_job(found));
+                |found: &FoundJobOrTombstone<'_>| restriction.is_none_or(|own| own.has_job(found));
             if let Some(FoundJobOrTombstone::Tombstone(tombstone, _)) =
                 self.find(&job.id).filter(is_own)
             {
@@ -232,7 +235,7 @@ impl State {
         }
 
         self.rev.0 += u64::from(count > 0);
-        Ok(CommandReply::Discarded { once: CallEffect::First, count })
+        Ok(CommandReply::Discarded { effect: CallEffect::First, count })
     }
 
     /// The row that a child has left in a set of its parent.

@@ -17,17 +17,17 @@ pub struct RetainedResult {
     /// The result from `complete`, as JSON.
     pub(crate) result: Option<Bytes>,
     /// The reply to `complete` for the jobs in `then`.
-    pub(crate) then: Vec<AddedJob>,
+    pub(crate) follow_ups: Vec<AddedJob>,
 }
 
 impl RetainedResult {
     /// The result of a job that leaves. `None` if the job has neither a result nor jobs in `then`.
-    fn of(job: &Job, until: ClockMs) -> Option<Self> {
-        let report = job.report()?;
+    fn new(job: &Job, until: ClockMs) -> Option<Self> {
+        let report = job.output()?;
         let result = report.result.clone();
-        let then = job.last_token().and_then(|token| report.then.get(&token));
-        let then = then.cloned().unwrap_or_default();
-        (result.is_some() || !then.is_empty()).then_some(Self { until, result, then })
+        let then = job.last_token().and_then(|token| report.follow_ups.get(&token));
+        let follow_ups = then.cloned().unwrap_or_default();
+        (result.is_some() || !follow_ups.is_empty()).then_some(Self { until, result, follow_ups })
     }
 }
 
@@ -36,11 +36,11 @@ impl State {
     /// are removed first. When no job is left, their results are removed in the same order. Failed jobs stay, and so do jobs
     /// that others depend on. Unsuccessful children stay until the cluster refuses new jobs.
     /// Replies with the number of steps; 0 if nothing is left to remove.
-    pub(crate) fn evict_finished(&mut self, room: EvictFinishedJobs) -> CommandReply {
-        let most = room.most.min(self.limits.steps_max);
+    pub(crate) fn evict_finished(&mut self, eviction: EvictFinishedJobs) -> CommandReply {
+        let most = eviction.max_jobs.min(self.limits.steps_max);
         let mut left = most;
-        self.take_steps(&mut left, |state| state.remove_early(room.with_results));
-        CommandReply::RoomMade(most - left)
+        self.take_steps(&mut left, |state| state.remove_early(eviction.with_results));
+        CommandReply::Evicted(most - left)
     }
 
     fn remove_early(&mut self, with_results: bool) -> bool {
@@ -48,13 +48,13 @@ impl State {
         let before = self.default_end_at_age(self.limits.retention_ms / 3_600);
         if let Some(number) = self.indexes.timers.first_to_leave(before) {
             self.jobs.keep_unpacked(number);
-            if self.is_needed(number) || self.has_fresh_rows(&self.job_numbered(number)) {
+            if self.is_needed(number) || self.has_fresh_rows(&self.job_by_number(number)) {
                 self.retain_anew(number);
-            } else if !self.is_short && self.is_kept_for_parent(number) {
+            } else if !self.has_shortage && self.is_kept_for_parent(number) {
                 // A parent may have a million, which must not be due again in a second.
                 self.retain_for(number, self.limits.retention_ms + self.limits.retention_ms / 60);
             } else {
-                self.bury(number);
+                self.replace_with_tombstone(number);
             }
             return true;
         }
@@ -69,30 +69,34 @@ impl State {
     /// How many of the results that are evicted first belong to jobs that ended at least this long ago. Counts up to `most`.
     pub fn results_older_than(&self, age_ms: u64, most: u32) -> u32 {
         let before = self.default_end_at_age(age_ms);
-        let old = self.remains.values().take_while(|result| result.until <= before);
+        let old = self.retained_results.values().take_while(|result| result.until <= before);
         (1..=most).zip(old).last().map_or(0, |(count, _)| count)
     }
 
     /// Keeps the result of a job that leaves before the end of its retention, under the job's tombstone.
-    pub(crate) fn keep_remains(&mut self, number: JobNumber, tombstone: TombstoneNumber) {
-        let job = self.job_numbered(number);
-        if let Some(remains) =
-            job.retained_until().and_then(|until| RetainedResult::of(&job, until))
+    pub(crate) fn retain_result(&mut self, number: JobNumber, tombstone: TombstoneNumber) {
+        let job = self.job_by_number(number);
+        if let Some(retained_result) =
+            job.retained_until().and_then(|until| RetainedResult::new(&job, until))
         {
-            self.enter_remains(tombstone, remains);
+            self.insert_retained_result(tombstone, retained_result);
         }
     }
 
     /// Adds a result to the state.
-    pub(crate) fn enter_remains(&mut self, tombstone: TombstoneNumber, remains: RetainedResult) {
-        self.indexes.size += remains.weigh();
-        self.indexes.evictable += remains.weigh();
-        self.remains.insert(tombstone, remains);
+    pub(crate) fn insert_retained_result(
+        &mut self,
+        tombstone: TombstoneNumber,
+        retained_result: RetainedResult,
+    ) {
+        self.indexes.size += retained_result.weigh();
+        self.indexes.evictable += retained_result.weigh();
+        self.retained_results.insert(tombstone, retained_result);
     }
 
     /// When the retention of the first result ends.
     pub(crate) fn next_result_end(&self) -> Option<ClockMs> {
-        self.remains.get_min().map(|first| self.retention.shifted(first.1.until))
+        self.retained_results.get_min().map(|first| self.retention.shifted(first.1.until))
     }
 
     /// Removes the first result if its retention has ended; otherwise returns `false`.
@@ -102,7 +106,7 @@ impl State {
     }
 
     fn remove_first_result(&mut self, may_leave: impl FnOnce(ClockMs) -> bool) -> bool {
-        let first = self.remains.get_min().filter(|first| may_leave(first.1.until));
+        let first = self.retained_results.get_min().filter(|first| may_leave(first.1.until));
         let Some(number) = first.map(|first| first.0) else { return false };
         self.remove_result(number);
         true
@@ -110,7 +114,7 @@ impl State {
 
     /// Removes the result that is kept under this tombstone, if any.
     pub(crate) fn remove_result(&mut self, tombstone: TombstoneNumber) {
-        if let Some(removed) = self.remains.remove(&tombstone) {
+        if let Some(removed) = self.retained_results.remove(&tombstone) {
             self.indexes.size -= removed.weigh();
             self.indexes.evictable -= removed.weigh();
         }

@@ -12,7 +12,7 @@ use crate::{
 impl State {
     /// Advances the clocks and handles what is due: leases and delays first, removals last. Returns the number of
     /// steps that the entry has left.
-    pub(crate) fn pass_time(&mut self, stamp: Stamp, changes: &mut Vec<Change>) -> u32 {
+    pub(crate) fn advance_time(&mut self, stamp: Stamp, changes: &mut Vec<Change>) -> u32 {
         self.clock = self.clock.max(stamp.clock);
         self.wall = stamp.wall;
         let mut steps_left = self.limits.steps_max;
@@ -25,13 +25,14 @@ impl State {
     #[inline]
     pub(crate) fn take_steps(&mut self, left: &mut u32, mut step: impl FnMut(&mut Self) -> bool) {
         while *left > 0 {
-            let (dependencies, tombstones) = (self.indexes.needed.total, self.tombstones.len());
+            let (dependencies, tombstones) =
+                (self.indexes.dependent_counts.total, self.tombstones.len());
             if !step(self) {
                 return;
             }
             *left -= 1;
             if self.version >= Version::SEVENTH {
-                let ended = dependencies.saturating_sub(self.indexes.needed.total);
+                let ended = dependencies.saturating_sub(self.indexes.dependent_counts.total);
                 *left = left.saturating_sub(u32::try_from(ended).unwrap_or(u32::MAX));
             }
             if self.version >= Version::EIGHTH && self.tombstones.len() > tombstones {
@@ -40,20 +41,20 @@ impl State {
         }
     }
 
-    /// Whether [`State::pass_time`] has left work for the next entry.
+    /// Whether [`State::advance_time`] has left work for the next entry.
     pub(crate) fn is_behind(&self) -> bool {
         let timers = &self.indexes.timers;
-        let made_up_ms = self.lost_time.made_up_ms;
+        let made_up_ms = self.leaderless_time.made_up_ms;
         timers.due(self.clock, made_up_ms).is_some()
             || timers.due_by_wall(self.wall).is_some()
             || self.next_cancelled_run_end().is_some_and(|end| end <= self.clock)
-            || self.indexes.bounds.window_over(self.clock).is_some()
+            || self.indexes.limited_queues.window_over(self.clock).is_some()
             || self.indexes.ready.reservations.ends_at().is_some_and(|end| end <= self.clock)
             || self.next_share_time().is_some_and(|at| at <= self.clock)
             || self.has_started_work()
             || (self.can_add_tombstones()
                 && timers.due_to_reap(self.clock, &self.retention).is_some())
-            || self.has_letter_to_drop()
+            || self.has_dead_letter_to_drop()
             || self.next_result_end().is_some_and(|end| end <= self.clock)
             || (self.version >= Version::EIGHTH && self.due_tombstone().is_some())
             || self.next_forgotten().is_some_and(|due| due <= self.clock)
@@ -63,7 +64,7 @@ impl State {
 
     /// Returns the time at which the next operation, merged add or worker is forgotten.
     pub(crate) fn next_forgotten(&self) -> Option<ClockMs> {
-        let operation = self.indexes.memories.next_until();
+        let operation = self.indexes.operation_expiries.next_until();
         [operation, self.next_forgotten_merged(), self.next_forgotten_worker()]
             .into_iter()
             .flatten()
@@ -100,7 +101,7 @@ impl State {
             || self.end_share_time(changes)
             || self.indexes.ready.reservations.end_next(self.clock)
             // Before any job is replaced by a tombstone, because the state must still know how dependencies ended.
-            || self.go_on(changes)
+            || self.continue_pending_work(changes)
             || self.remove_due_result()
             || self.remove_due_tombstone()
             || self.tombstone_next()
@@ -114,7 +115,7 @@ impl State {
 
     /// Continues work that an earlier step or command started. `false` if nothing is left.
     #[inline]
-    pub(crate) fn go_on(&mut self, changes: &mut Vec<Change>) -> bool {
+    pub(crate) fn continue_pending_work(&mut self, changes: &mut Vec<Change>) -> bool {
         self.has_started_work() && self.continue_work(changes)
     }
 
@@ -124,7 +125,7 @@ impl State {
             || !self.rate_changes.is_empty()
             || !self.limit_changes.is_empty()
             || self.indexes.dependents.is_behind()
-            || !self.indexes.bounds.purging.is_empty()
+            || !self.indexes.limited_queues.purging.is_empty()
             || self.indexes.children.is_behind()
             || !self.cancelled_parents.is_empty()
     }
@@ -146,7 +147,7 @@ impl State {
     fn settle_timer(&mut self, changes: &mut Vec<Change>) -> bool {
         let timers = &self.indexes.timers;
         let by_wall = || timers.due_by_wall(self.wall).map(|number| (number, TimerKind::Wake));
-        let by_clock = timers.due(self.clock, self.lost_time.made_up_ms);
+        let by_clock = timers.due(self.clock, self.leaderless_time.made_up_ms);
         let Some((number, due)) = by_clock.or_else(by_wall) else { return false };
         if self.clear(number, changes) {
             return true; // A purged job no longer waits for anything.
@@ -166,25 +167,25 @@ impl State {
     pub(crate) fn lose_lease(
         &mut self,
         number: JobNumber,
-        how: AttemptEnd,
+        end: AttemptEnd,
         changes: &mut Vec<Change>,
     ) {
-        let job = self.job_numbered(number);
-        let fate = if self.is_free_attempt(&job) {
+        let job = self.job_by_number(number);
+        let decision = if self.is_free_attempt(&job) {
             RetryDecision::Resumes
         } else {
             self.retry_decision(&job, true)
         };
 
-        let Loss { wait_ms, error } = self.judge_loss(number, &fate, None, changes);
+        let Loss { wait_ms, error } = self.handle_lost_attempt(number, &decision, None, changes);
         let run_at = (wait_ms > 0).then(|| self.wall.after(wait_ms));
-        let ended = AttemptOutcome { how, at: self.wall, error, run_at };
-        self.end_without_success(number, ended, (fate, wait_ms), changes);
+        let ended = AttemptOutcome { end, at: self.wall, error, run_at };
+        self.end_without_success(number, ended, (decision, wait_ms), changes);
     }
 
     fn wake(&mut self, number: JobNumber, changes: &mut Vec<Change>) {
         // The jobs for which it was spared may have been cancelled meanwhile.
-        if self.ends_as_superseded(&self.job_numbered(number)) {
+        if self.ends_as_superseded(&self.job_by_number(number)) {
             return self.cancel_job(number, changes);
         }
         self.cancel_late_children(number);
@@ -197,7 +198,7 @@ impl State {
     }
 
     fn expire(&mut self, number: JobNumber, changes: &mut Vec<Change>) {
-        let expired = self.ending(EndState::Expired);
+        let expired = self.ended_phase(EndState::Expired);
         self.transition(number, changes, |job| job.phase = expired);
     }
 
@@ -208,12 +209,12 @@ impl State {
         let due = self.indexes.timers.due_to_reap(self.clock, &self.retention);
         let Some(number) = due.filter(|_| self.can_add_tombstones()) else { return false };
         self.jobs.keep_unpacked(number);
-        if self.becomes_dead_letter(&self.job_numbered(number)) {
+        if self.becomes_dead_letter(&self.job_by_number(number)) {
             self.keep_dead_letter(number);
         } else if self.is_needed(number) || self.is_kept_for_parent(number) {
             self.retain_anew(number);
         } else {
-            self.bury(number);
+            self.replace_with_tombstone(number);
         }
         true
     }
@@ -221,7 +222,7 @@ impl State {
     /// Whether an unfinished job depends on this finished job, so that a worker may still ask for its result.
     pub(crate) fn is_needed(&self, number: JobNumber) -> bool {
         self.version >= Version::FOURTH
-            && self.indexes.needed.contains(&self.job_numbered(number).id)
+            && self.indexes.dependent_counts.contains(&self.job_by_number(number).id)
     }
 
     /// Keeps a finished job for another retention period.
@@ -232,7 +233,7 @@ impl State {
     /// Keeps a finished job for this long from now.
     pub(crate) fn retain_for(&mut self, number: JobNumber, ms: u64) {
         let reap_at = self.clock.after(ms);
-        self.adjust(number, |job| {
+        self.edit_deadline(number, |job| {
             if let Phase::Ended(ending) = &mut job.phase {
                 ending.reap_at = reap_at;
             }
@@ -240,18 +241,18 @@ impl State {
     }
 
     /// Replaces a finished job with a tombstone.
-    pub(crate) fn bury(&mut self, number: JobNumber) {
-        let Phase::Ended(ending) = self.job_numbered(number).phase else { return };
+    pub(crate) fn replace_with_tombstone(&mut self, number: JobNumber) {
+        let Phase::Ended(ending) = self.job_by_number(number).phase else { return };
         let (retained_until, tombstone_ms) = self.periods_of(ending);
         let mut until = self.clock.after(tombstone_ms);
         if self.version >= Version::FIFTH {
             // The id of a job that leaves early stays reserved as long as that of any other job.
             until = until.max(self.id_deadline(ending));
             if retained_until > self.clock {
-                self.keep_remains(number, self.tombstones.next());
+                self.retain_result(number, self.tombstones.next());
             }
         }
-        let tombstone = Tombstone::of(&self.job_numbered(number), until, self.version);
+        let tombstone = Tombstone::new(&self.job_by_number(number), until, self.version);
         let tombstone = tombstone.expect("only finished jobs leave the state");
         self.remove_finished(number);
         self.enter_tombstone(&tombstone);
@@ -259,8 +260,8 @@ impl State {
 
     /// Adds a tombstone after all others.
     pub(crate) fn enter_tombstone(&mut self, tombstone: &Tombstone) {
-        let place = self.tombstones.push(tombstone);
-        self.indexes.places.insert_tombstone(&tombstone.id, place);
+        let tombstone_number = self.tombstones.push(tombstone);
+        self.indexes.ids.insert_tombstone(&tombstone.id, tombstone_number);
     }
 
     /// Removes a finished job from the state.
@@ -274,18 +275,18 @@ impl State {
         self.indexes.remove(&job);
         self.forget_lost_of(&job);
         self.attributes.release(&job.attributes);
-        if let Some(conditional) = job.conditional() {
+        if let Some(conditional) = job.conditions() {
             self.needs.release(&conditional.needs);
         }
         self.drop_if_gone(&job.attributes.queue);
-        self.departed.0.push(job);
+        self.removed_jobs.0.push(job);
     }
 
     /// Removes a tombstone whose time is over. Returns `false` if there is none.
     fn remove_due_tombstone(&mut self) -> bool {
         let Some(number) = self.due_tombstone() else { return false };
         let Some(gone) = self.tombstones.remove(number) else { return false };
-        self.indexes.places.remove_tombstone(&gone.id, number);
+        self.indexes.ids.remove_tombstone(&gone.id, number);
         // The retention may have been extended since the job left.
         self.remove_result(number);
         self.on_forgotten(&gone.id, gone.is_lost());

@@ -48,18 +48,21 @@ impl State {
 
     fn growth_unless_rejected(&self, command: &Command) -> Option<Growth> {
         let find = |id: &JobId| match (self.find(id)?, command) {
-            (found, Command::Within(it)) if !it.reach.has_job(&found) => None,
+            (found, Command::Restricted(restricted)) if !restricted.restriction.has_job(&found) => {
+                None
+            }
             (FoundJobOrTombstone::Job(job), _) => Some(job),
             (FoundJobOrTombstone::Tombstone(..), _) => None,
         };
         // A former holder must learn that its token is stale, because it would run on after a refusal.
-        let leased =
-            |it: &LeaseRef| find(&it.job).filter(|job| job.lease_under(it.token).is_some());
-        let recipient = |id: &JobId| find(id).filter(|job| job.check_receptive().is_ok());
-        let exchange = |holding: &LeaseRef, bytes: usize, deleted: fn(&SavedState) -> usize| {
-            let job = leased(holding)?;
+        let leased = |lease: &LeaseRef| {
+            find(&lease.job).filter(|job| job.lease_under(lease.token).is_some())
+        };
+        let recipient = |id: &JobId| find(id).filter(|job| job.check_can_receive().is_ok());
+        let exchange = |lease: &LeaseRef, bytes: usize, deleted: fn(&SavedState) -> usize| {
+            let job = leased(lease)?;
             let deleted_bytes = job.saved().map_or(0, |saved| deleted(saved));
-            let sets = self.families.get(&job.number).into_iter().flat_map(|it| it.live());
+            let sets = self.families.get(&job.number).into_iter().flat_map(|family| family.live());
             let row_bytes: u64 = sets.map(ChildSet::evictable_bytes).sum();
             Some(if bytes as u64 > deleted_bytes as u64 + row_bytes {
                 Growth::Value
@@ -69,27 +72,29 @@ impl State {
         };
         Some(match command.inner() {
             Command::Save(save) => {
-                let job = leased(&save.holding)?;
+                let job = leased(&save.lease)?;
                 let family = self.families.get(&job.number).filter(|_| job.has_unsaved_outcomes());
                 match save_growth(&job, save) {
-                    Growth::Value if family.is_some_and(|it| it.live().any(|set| !set.is_read)) => {
+                    Growth::Value
+                        if family.is_some_and(|family| family.live().any(|set| !set.is_read)) =>
+                    {
                         Growth::ParentFlush
                     }
                     growth => growth,
                 }
             }
             Command::AddChildren(page) => self.page_growth(page)?,
-            Command::Wait(wait) => self.wait_growth(leased(&wait.holding)?.as_ref(), wait, None),
-            Command::WaitWith(it) => {
-                self.wait_growth(leased(&it.wait.holding)?.as_ref(), &it.wait, Some(it))
+            Command::Wait(wait) => self.wait_growth(leased(&wait.lease)?.as_ref(), wait, None),
+            Command::WorkflowWait(wait) => {
+                self.wait_growth(leased(&wait.wait.lease)?.as_ref(), &wait.wait, Some(wait))
             }
             Command::Signal(signal) => {
                 self.signal_growth(recipient(&signal.job)?.as_ref(), signal, None)
             }
-            Command::SignalWith { signal, digest } => {
+            Command::SignalWithDigest { signal, digest } => {
                 self.signal_growth(recipient(&signal.job)?.as_ref(), signal, Some(*digest))
             }
-            Command::Send(message) => {
+            Command::SendMessage(message) => {
                 let job = recipient(&message.job)?;
                 if job.workflow().keys.contains(&chain::hash_of(&message.key)) {
                     Growth::None
@@ -97,10 +102,14 @@ impl State {
                     input_growth(&job, self.awaits_message(&job, &message.topic))
                 }
             }
-            Command::Restart(it) => exchange(&it.holding, it.value.len(), deleted_by_restart)?,
-            Command::Complete(it) => exchange(&it.holding, it.result.as_ref()?.len(), |saved| {
-                saved.usage().1 + saved.workflow().bytes.unread
-            })?,
+            Command::Restart(restart) => {
+                exchange(&restart.lease, restart.value.len(), deleted_by_restart)?
+            }
+            Command::Complete(complete) => {
+                exchange(&complete.lease, complete.result.as_ref()?.len(), |saved| {
+                    saved.usage().1 + saved.workflow().bytes.unread
+                })?
+            }
             _ => Growth::None,
         })
     }
@@ -108,7 +117,7 @@ impl State {
     fn wait_growth(&self, job: &Job, wait: &Wait, workflow: Option<&WorkflowWait>) -> Growth {
         let (now, mailbox) = (self.promised_clock(), job.workflow());
         let known = job.saved().and_then(|saved| saved.wait(&wait.name));
-        let deadline = known.and_then(|it| it.deadline).unwrap_or(now.after(wait.timeout_ms));
+        let deadline = known.and_then(|wait| wait.deadline).unwrap_or(now.after(wait.timeout_ms));
         // A workflow polls for as long as a shortage keeps it in its slot, which must not use the log's last space.
         let is_free = |released: bool| if wait.keeps_lease { workflow.is_none() } else { released };
         let has_value = job.saved().is_some_and(|saved| match workflow {
@@ -125,8 +134,8 @@ impl State {
         });
         if has_value
             || !wait.keeps_lease && self.set_named(job.number, &wait.name).is_some()
-            || known.is_some_and(|it| {
-                is_free(it.released.is_some()) || it.status(now) != WaitStatus::Waiting
+            || known.is_some_and(|wait| {
+                is_free(wait.released.is_some()) || wait.status(now) != WaitStatus::Waiting
             })
         {
             return Growth::None;
@@ -134,21 +143,24 @@ impl State {
         if wait.keeps_lease || deadline <= now {
             return Growth::LeasedWait;
         }
-        let signals = job.saved().into_iter().flat_map(|saved| &saved.signals).map(|it| &it.value);
-        let messages = mailbox.receives.iter().filter_map(|it| Some(&it.message.as_ref()?.value));
+        let signals =
+            job.saved().into_iter().flat_map(|saved| &saved.signals).map(|value| &value.value);
+        let messages =
+            mailbox.receives.iter().filter_map(|receive| Some(&receive.message.as_ref()?.value));
         let state = job
             .saved()
             .filter(|_| mailbox.restarts > 0)
-            .and_then(|it| Some(&it.checkpoint.as_ref()?.value));
-        let has_input = signals.chain(messages).chain(state).map(|it| it.len()).sum::<usize>()
-            > SHORT_SIGNAL_BYTES;
+            .and_then(|saved| Some(&saved.checkpoint.as_ref()?.value));
+        let has_input =
+            signals.chain(messages).chain(state).map(|signals| signals.len()).sum::<usize>()
+                > SHORT_SIGNAL_BYTES;
         Growth::ReleasingWait { holds_input: has_input && !wait.is_sleep }
     }
 
     fn signal_growth(&self, job: &Job, signal: &Signal, digest: Option<u64>) -> Growth {
         let known = job.saved().and_then(|saved| saved.wait(&signal.name));
         let was_read = |hash| job.workflow().keys.contains(&signal_key(&signal.name, hash));
-        if known.is_some_and(|it| it.status(self.promised_clock()) != WaitStatus::Waiting)
+        if known.is_some_and(|wait| wait.status(self.promised_clock()) != WaitStatus::Waiting)
             || digest.is_some_and(was_read)
         {
             return Growth::None;
@@ -166,18 +178,22 @@ fn save_growth(job: &Job, save: &Save) -> Growth {
     let Some(saved) = job.saved() else { return Growth::Value };
     let (is_known, replaced) = match &save.target {
         SaveTarget::Step(name) | SaveTarget::WorkflowStep(name) => {
-            (saved.step(name).is_some(), saved.workflow().error(name).map(|it| &it.message))
+            (saved.step(name).is_some(), saved.workflow().error(name).map(|error| &error.message))
         }
         SaveTarget::StepError(failure) => {
             let last = saved.workflow().error(&failure.name);
-            let is_repeat = last.is_some_and(|it| {
-                it.retry_at.is_none() || (failure.attempt, failure.is_final) <= (it.attempt, false)
+            let is_repeat = last.is_some_and(|error| {
+                error.retry_at.is_none()
+                    || (failure.attempt, failure.is_final) <= (error.attempt, false)
             });
-            (is_repeat || saved.step(&failure.name).is_some(), last.map(|it| &it.message))
+            (is_repeat || saved.step(&failure.name).is_some(), last.map(|error| &error.message))
         }
         SaveTarget::Checkpoint(number) => {
             let last = saved.checkpoint.as_ref();
-            (last.is_some_and(|it| it.number >= *number), last.map(|it| &it.value))
+            (
+                last.is_some_and(|checkpoint| checkpoint.number >= *number),
+                last.map(|checkpoint| &checkpoint.value),
+            )
         }
     };
     match replaced {
@@ -189,6 +205,6 @@ fn save_growth(job: &Job, save: &Save) -> Growth {
 
 /// A lower bound, because no signal counts while one is unread.
 fn deleted_by_restart(saved: &SavedState) -> usize {
-    let has_unread = saved.waits.iter().any(|it| it.signal.is_some() && !it.is_read);
+    let has_unread = saved.waits.iter().any(|wait| wait.signal.is_some() && !wait.is_read);
     saved.usage().1 - if has_unread { saved.signal_usage().1 } else { 0 }
 }

@@ -29,7 +29,7 @@ pub(crate) enum LeaseHolderCall {
 /// How to handle a call of a worker that holds or held the job.
 pub(crate) enum NewOrRepeatedCall {
     /// The token is valid: execute the call.
-    Due(JobNumber),
+    New(JobNumber),
     /// The call was executed before: return this reply.
     Repeated(CommandReply),
 }
@@ -43,31 +43,37 @@ struct EndedAttempt {
 
 impl State {
     /// Decides whether a call is new or a repeat. Rejects it if the token is stale.
-    pub(crate) fn judge(
+    pub(crate) fn check_lease_call(
         &self,
-        holding: &LeaseRef,
-        verb: LeaseHolderCall,
+        lease: &LeaseRef,
+        call: LeaseHolderCall,
     ) -> Result<NewOrRepeatedCall, Rejection> {
-        let LeaseRef { job: id, token } = holding;
+        let LeaseRef { job: id, token } = lease;
         match self.find(id) {
             None => self
-                .repeat_after_move(holding, verb)
+                .repeat_after_move(lease, call)
                 .map(NewOrRepeatedCall::Repeated)
                 .ok_or_else(|| Rejection::JobNotFound { job: id.clone() }),
             Some(FoundJobOrTombstone::Job(job)) if job.lease_under(*token).is_some() => {
-                Ok(NewOrRepeatedCall::Due(job.number))
+                Ok(NewOrRepeatedCall::New(job.number))
             }
             Some(FoundJobOrTombstone::Job(job)) => {
-                let attempt = job.attempt_under(*token).and_then(EndedAttempt::of_attempt);
-                let then = || job.report()?.then.get(token).map(Vec::as_slice);
-                let repeated =
-                    attempt.as_ref().and_then(|it| it.answer(verb, || then().unwrap_or_default()));
+                let attempt = job.attempt_under(*token).and_then(EndedAttempt::from_attempt);
+                let then = || job.output()?.follow_ups.get(token).map(Vec::as_slice);
+                let repeated = attempt.as_ref().and_then(|attempt| {
+                    attempt.original_reply(call, || then().unwrap_or_default())
+                });
                 repeated.map(NewOrRepeatedCall::Repeated).ok_or_else(|| stale(&job, attempt))
             }
             Some(FoundJobOrTombstone::Tombstone(number, tombstone)) => {
-                let attempt = EndedAttempt::of_tombstone(&tombstone, *token);
-                let then = || self.remains.get(&number).map_or(&[][..], |remains| &remains.then);
-                let repeated = attempt.as_ref().and_then(|it| it.answer(verb, then));
+                let attempt = EndedAttempt::from_tombstone(&tombstone, *token);
+                let then = || {
+                    self.retained_results
+                        .get(&number)
+                        .map_or(&[][..], |retained_result| &retained_result.follow_ups)
+                };
+                let repeated =
+                    attempt.as_ref().and_then(|attempt| attempt.original_reply(call, then));
                 repeated
                     .map(NewOrRepeatedCall::Repeated)
                     .ok_or_else(|| stale_tombstone(&tombstone, attempt))
@@ -76,9 +82,9 @@ impl State {
     }
 
     /// The job that this token holds, for a call that doesn't end the attempt.
-    pub(crate) fn leased_job(&self, holding: &LeaseRef) -> Result<JobNumber, Rejection> {
-        match self.judge(holding, LeaseHolderCall::Other)? {
-            NewOrRepeatedCall::Due(number) => Ok(number),
+    pub(crate) fn leased_job(&self, lease: &LeaseRef) -> Result<JobNumber, Rejection> {
+        match self.check_lease_call(lease, LeaseHolderCall::Other)? {
+            NewOrRepeatedCall::New(number) => Ok(number),
             NewOrRepeatedCall::Repeated(_) => unreachable!("such calls have no stored reply"),
         }
     }
@@ -88,33 +94,33 @@ impl State {
     fn repeat_after_move(
         &self,
         LeaseRef { job, token }: &LeaseRef,
-        verb: LeaseHolderCall,
+        call: LeaseHolderCall,
     ) -> Option<CommandReply> {
-        let reach = self.reach.as_ref()?;
-        let attempt = match self
-            .find_anywhere(job)
-            .filter(|kept| self.has_moved_from(kept, Some(*token), |queue| reach.has(queue)))?
-        {
-            FoundJobOrTombstone::Job(job) => EndedAttempt::of_attempt(job.attempt_under(*token)?),
+        let restriction = self.restriction.as_ref()?;
+        let attempt = match self.find_anywhere(job).filter(|found| {
+            self.has_moved_from(found, Some(*token), |queue| restriction.has(queue))
+        })? {
+            FoundJobOrTombstone::Job(job) => EndedAttempt::from_attempt(job.attempt_under(*token)?),
             // The attempt that moved the job has a next run.
-            FoundJobOrTombstone::Tombstone(_, it) => {
-                EndedAttempt::of_tombstone(&it, *token).filter(|it| it.run_at.is_some())
+            FoundJobOrTombstone::Tombstone(_, tombstone) => {
+                EndedAttempt::from_tombstone(&tombstone, *token)
+                    .filter(|attempt| attempt.run_at.is_some())
             }
         };
-        attempt?.answer(verb, || &[])
+        attempt?.original_reply(call, || &[])
     }
 
     /// Returns how the attempt with this token ended, if the state still knows that.
-    pub(crate) fn ended_as(&self, holding: &LeaseRef) -> Option<AttemptEnd> {
-        let attempt = match self.find(&holding.job)? {
+    pub(crate) fn ended_as(&self, lease: &LeaseRef) -> Option<AttemptEnd> {
+        let attempt = match self.find(&lease.job)? {
             FoundJobOrTombstone::Job(job) => {
-                job.attempt_under(holding.token).and_then(EndedAttempt::of_attempt)
+                job.attempt_under(lease.token).and_then(EndedAttempt::from_attempt)
             }
             FoundJobOrTombstone::Tombstone(_, tombstone) => {
-                EndedAttempt::of_tombstone(&tombstone, holding.token)
+                EndedAttempt::from_tombstone(&tombstone, lease.token)
             }
         };
-        attempt.map(|it| it.ended_as)
+        attempt.map(|attempt| attempt.ended_as)
     }
 
     /// Returns the jobs that an earlier claim with the same request id got; `None` if the claim is new.
@@ -122,11 +128,13 @@ impl State {
         let mut repeated = Vec::new();
         let mut arguments = None; // only calculated if there is an earlier grant to compare with
         for (token, number) in self.indexes.grants_to(claim) {
-            let job = self.current(self.job_numbered(number));
-            let Some(attempt) = job.attempt_under(token).filter(|it| it.answered(claim)) else {
+            let job = self.current(self.job_by_number(number));
+            let Some(attempt) =
+                job.attempt_under(token).filter(|attempt| attempt.was_granted_to(claim))
+            else {
                 continue;
             };
-            if attempt.arguments != *arguments.get_or_insert_with(|| chain::claim_hash(claim)) {
+            if attempt.claim_hash != *arguments.get_or_insert_with(|| chain::claim_hash(claim)) {
                 return Err(Rejection::RequestIdConflict);
             }
             repeated.push(self.claimed_now(&job, token));
@@ -140,7 +148,7 @@ impl State {
                 let mut grant = dispatch::grant_of(job, lease, self.clock, self.version);
                 self.complete_grant(&mut grant, job);
                 // A workflow's outcome may have reset the count since.
-                grant.attempt = job.attempts.last().map_or(grant.attempt, |it| it.number);
+                grant.attempt = job.attempts.last().map_or(grant.attempt, |attempt| attempt.number);
                 ClaimedJob::Granted(grant)
             }
             None => ClaimedJob::Lost { job: job.id.clone(), token, state: job.state() },
@@ -150,46 +158,48 @@ impl State {
 
 impl Attempt {
     /// Whether this claim was granted this attempt.
-    fn answered(&self, claim: &Claim) -> bool {
+    fn was_granted_to(&self, claim: &Claim) -> bool {
         self.worker == claim.worker && self.request_id == claim.request_id
     }
 }
 
 impl EndedAttempt {
-    fn of_attempt(attempt: &Attempt) -> Option<Self> {
+    fn from_attempt(attempt: &Attempt) -> Option<Self> {
         let ended = attempt.ended.as_ref()?;
         Some(Self {
-            ended_as: ended.how,
+            ended_as: ended.end,
             has_started: attempt.has(AttemptFlags::STARTED),
             run_at: ended.run_at,
         })
     }
 
-    fn of_tombstone(tombstone: &Tombstone, token: Token) -> Option<Self> {
+    fn from_tombstone(tombstone: &Tombstone, token: Token) -> Option<Self> {
         let last = tombstone.attempt_under(token)?;
         Some(Self { ended_as: last.ended_as, has_started: last.has_started, run_at: last.run_at })
     }
 
     /// Returns the reply that the call got with this token; `None` if it never succeeded.
-    fn answer<'then>(
+    fn original_reply<'then>(
         &self,
-        verb: LeaseHolderCall,
+        call: LeaseHolderCall,
         then: impl FnOnce() -> &'then [AddedJob],
     ) -> Option<CommandReply> {
-        let once = CallEffect::Duplicate;
-        match (verb, self.ended_as) {
-            (LeaseHolderCall::Start, _) if self.has_started => Some(CommandReply::Started(once)),
+        let effect = CallEffect::Duplicate;
+        match (call, self.ended_as) {
+            (LeaseHolderCall::Start, _) if self.has_started => Some(CommandReply::Started(effect)),
             // Returns at most as many follow-up jobs as the call contains. Otherwise a thousand short calls in one
             // entry could each get a reply with a thousand jobs.
             (LeaseHolderCall::Complete(named), AttemptEnd::Completed) => {
-                let then = then().iter().take(named).cloned().collect();
-                Some(CommandReply::Completed { once, then })
+                let follow_ups = then().iter().take(named).cloned().collect();
+                Some(CommandReply::Completed { effect, follow_ups })
             }
             (LeaseHolderCall::Fail, AttemptEnd::Failed) => Some(match self.run_at {
-                Some(run_at) => CommandReply::Retrying { once, run_at },
-                None => CommandReply::Failed(once),
+                Some(run_at) => CommandReply::Retrying { effect, run_at },
+                None => CommandReply::Failed(effect),
             }),
-            (LeaseHolderCall::Release, AttemptEnd::Released) => Some(CommandReply::Released(once)),
+            (LeaseHolderCall::Release, AttemptEnd::Released) => {
+                Some(CommandReply::Released(effect))
+            }
             _ => None,
         }
     }
@@ -201,7 +211,7 @@ fn stale(job: &Job, attempt: Option<EndedAttempt>) -> Rejection {
         current_token: job.lease().map(|lease| lease.token),
         holder: job.holder().cloned(),
         state: job.state(),
-        ended_as: attempt.map(|it| it.ended_as),
+        ended_as: attempt.map(|attempt| attempt.ended_as),
     }
 }
 
@@ -211,6 +221,6 @@ fn stale_tombstone(tombstone: &Tombstone, attempt: Option<EndedAttempt>) -> Reje
         current_token: None,
         holder: None,
         state: tombstone.state(),
-        ended_as: attempt.map(|it| it.ended_as),
+        ended_as: attempt.map(|attempt| attempt.ended_as),
     }
 }

@@ -25,14 +25,14 @@ pub struct LeaderlessTime {
 impl State {
     /// The clock of delays, backoffs and expiries. It is never behind the cluster clock and never goes back.
     pub(crate) fn promised_clock(&self) -> ClockMs {
-        self.clock.after(self.lost_time.made_up_ms)
+        self.clock.after(self.leaderless_time.made_up_ms)
     }
 
     /// Counts the time that was lost before a term, once per term.
-    pub(crate) fn take_over(&mut self, taken: &BeginTerm) -> CommandReply {
-        let lost = &mut self.lost_time;
+    pub(crate) fn begin_term(&mut self, taken: &BeginTerm) -> CommandReply {
+        let lost = &mut self.leaderless_time;
         if taken.term <= lost.term {
-            return CommandReply::TakenOver(CallEffect::Duplicate);
+            return CommandReply::TermBegun(CallEffect::Duplicate);
         }
         let owed_ms = lost.owed_ms.saturating_add_signed(taken.lost_ms);
         let made_up_ms = owed_ms.saturating_sub(OWED_MAX_MS);
@@ -41,6 +41,6 @@ impl State {
             owed_ms: owed_ms - made_up_ms,
             made_up_ms: lost.made_up_ms.saturating_add(made_up_ms),
         };
-        CommandReply::TakenOver(CallEffect::First)
+        CommandReply::TermBegun(CallEffect::First)
     }
 }

@@ -27,22 +27,23 @@ impl State {
     /// Records that a dead letter is dropped at a limit. Its tombstone looks like that of a discarded job.
     pub(crate) fn on_dropped(&mut self, number: JobNumber) {
         if self.version >= Version::SEVENTH {
-            self.set_lost(&self.job_numbered(number).id.clone(), Some(ALL_JOBS));
+            self.set_lost(&self.job_by_number(number).id.clone(), Some(ALL_JOBS));
         }
     }
 
     /// Records that an id is free for a new job.
     pub(crate) fn on_forgotten(&mut self, id: &JobId, is_lost: bool) {
         if self.version >= Version::SEVENTH && (is_lost || self.is_dropped(id)) {
-            self.set_lost(id, self.indexes.needed.is_named(id).then_some(self.next_job));
+            self.set_lost(id, self.indexes.dependent_counts.is_named(id).then_some(self.next_job));
         }
     }
 
     /// Forgets the lost dependencies that only this removed job named.
     pub(crate) fn forget_lost_of(&mut self, job: &Job) {
         for id in job.depends_on() {
-            let is_forgotten = self.lost_dependencies.get(id).is_some_and(|it| *it != ALL_JOBS);
-            if is_forgotten && !self.indexes.needed.is_named(id) {
+            let is_forgotten =
+                self.lost_dependencies.get(id).is_some_and(|number| *number != ALL_JOBS);
+            if is_forgotten && !self.indexes.dependent_counts.is_named(id) {
                 self.set_lost(id, None);
             }
         }

@@ -18,13 +18,13 @@ impl State {
         });
         let lost: Vec<JobNumber> = lost.map(|job| job.number).collect();
         for number in lost {
-            let phase = self.ending(EndState::Failed);
-            let ended = AttemptOutcome::plainly(AttemptEnd::Failed, self.wall);
+            let phase = self.ended_phase(EndState::Failed);
+            let ended = AttemptOutcome::without_error(AttemptEnd::Failed, self.wall);
             self.transition(number, &mut Vec::new(), |job| {
                 if job.lease().is_some() {
                     job.end_attempt(AttemptOutcome { error: Some(ERROR.into()), ..ended });
                 }
-                job.report_mut().failure = Some(ERROR.into());
+                job.output_mut().failure = Some(ERROR.into());
                 job.phase = phase;
             });
         }

@@ -26,7 +26,7 @@ impl State {
             return Ok(CommandReply::Signalled(CallEffect::Duplicate));
         }
         let job = self.recipient(&id)?;
-        job.check_receptive()?;
+        job.check_can_receive()?;
         let mailbox = job.workflow();
         if mailbox.receives.last().is_some_and(|receive| receive.has_closed) {
             return Err(job.refusal(SavedRefusal::MailboxClosed));
@@ -36,7 +36,7 @@ impl State {
         if !mailbox.has_space(&value, is_awaited) {
             return Err(job.refusal(SavedRefusal::MailboxFull));
         }
-        if self.is_short && !is_awaited && !mailbox.messages.is_empty() {
+        if self.has_shortage && !is_awaited && !mailbox.messages.is_empty() {
             return Err(job.refusal(SavedRefusal::Shortage));
         }
         let wakes = job.current_wait().is_some_and(|wait| {
@@ -67,7 +67,8 @@ impl WorkflowState {
     /// Whether a receive waits for a message of this topic, and has none to read.
     fn awaits(&self, topic: &StepName) -> bool {
         let topics = self.awaited_topics();
-        topics.contains(topic) && !self.messages.iter().any(|it| topics.contains(&it.topic))
+        topics.contains(topic)
+            && !self.messages.iter().any(|message| topics.contains(&message.topic))
     }
 
     /// An awaited message may exceed the limits, unless another one already does.
@@ -87,27 +88,30 @@ impl WorkflowState {
     /// The position of the message that a receive would take. One that closes the mailbox takes late messages too, because
     /// nothing else would read them.
     pub(super) fn next_message(&self, call: &WorkflowWait, deadline: ClockMs) -> Option<usize> {
-        let position = self.messages.iter().position(|it| call.topics.contains(&it.topic))?;
+        let position =
+            self.messages.iter().position(|message| call.topics.contains(&message.topic))?;
         (call.closes || self.messages[position].sent <= deadline).then_some(position)
     }
 
     /// Records a receive, and gives it the next message. Returns whether there was one.
     pub(super) fn take(&mut self, call: &WorkflowWait, deadline: ClockMs, now: ClockMs) -> bool {
         let name = &call.wait.name;
-        let message = self.next_message(call, deadline).map(|it| self.messages.remove(it));
+        let message = self
+            .next_message(call, deadline)
+            .map(|next_message| self.messages.remove(next_message));
         let (has_message, is_late) = (message.is_some(), deadline <= now);
         self.awaited = (!has_message && !is_late).then(|| (name.clone(), call.topics.clone()));
         let has_closed = call.closes && is_late && !has_message;
-        self.receives.retain(|it| it.name != *name);
+        self.receives.retain(|receive| receive.name != *name);
         push(&mut self.receives, Receive { name: name.clone(), message, has_closed });
         has_message
     }
 
     /// Drops the receives without these names, and returns their messages to the mailbox.
     pub(super) fn keep_receives(&mut self, names: &BTreeSet<StepName>) {
-        let dropped = self.receives.extract_if(.., |it| !names.contains(&it.name));
-        self.messages.extend(dropped.filter_map(|it| it.message));
-        self.messages.sort_by_key(|it| it.sequence);
+        let dropped = self.receives.extract_if(.., |receive| !names.contains(&receive.name));
+        self.messages.extend(dropped.filter_map(|receive| receive.message));
+        self.messages.sort_by_key(|message| message.sequence);
         self.awaited.take_if(|(name, _)| !names.contains(name));
     }
 }
@@ -119,13 +123,15 @@ impl SavedState {
         if let Some(position) = mailbox.next_message(call, deadline) {
             return Some(&mailbox.messages[position].value);
         }
-        let signal = self.signals.iter().find(|it| it.name == *name)?;
+        let signal = self.signals.iter().find(|value| value.name == *name)?;
         call.topics.contains(name).then_some(&signal.value)
     }
 
     /// Turns a signal that came under the name of a receive into a message with that topic. Its sender couldn't be told.
     pub(super) fn convert_signal(&mut self, name: &StepName) {
-        let Some(position) = self.signals.iter().position(|it| it.name == *name) else { return };
+        let Some(position) = self.signals.iter().position(|value| value.name == *name) else {
+            return;
+        };
         let (signal, sequence) = (self.signals.remove(position), self.next_sequence());
         let (topic, value, at) = (signal.name, signal.value, signal.at);
         let key = self.wait(name).and_then(|wait| Some(signal_key(name, wait.signal?)));

@@ -34,14 +34,15 @@ impl State {
         proceed: &Proceed,
         changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
-        let Proceed { holding, next, report, keeps_lease } = proceed;
+        let Proceed { lease: lease_ref, next, report, keeps_lease } = proceed;
         // The repeat of a call that has ended the attempt gets the reply of that release or failure.
-        let lease = self.judge(holding, LeaseHolderCall::Release);
-        let number = match lease.or_else(|_| self.judge(holding, LeaseHolderCall::Fail))? {
-            NewOrRepeatedCall::Due(number) => number,
-            NewOrRepeatedCall::Repeated(reply) => return Ok(reply),
-        };
-        let job = self.job_numbered(number);
+        let lease = self.check_lease_call(lease_ref, LeaseHolderCall::Release);
+        let number =
+            match lease.or_else(|_| self.check_lease_call(lease_ref, LeaseHolderCall::Fail))? {
+                NewOrRepeatedCall::New(number) => number,
+                NewOrRepeatedCall::Repeated(reply) => return Ok(reply),
+            };
+        let job = self.job_by_number(number);
 
         // A consumer of dead letters may complete the job with any code, but runs no step.
         if job.dead_letter_of().is_some() && !matches!(next, NextCall::Step { .. }) {
@@ -49,7 +50,7 @@ impl State {
         }
         job.check_writable()?;
 
-        let uncalled = report.as_ref().map(|run| self.uncalled(&job, holding.token, run));
+        let uncalled = report.as_ref().map(|run| self.uncalled(&job, lease_ref.token, run));
         let missed = uncalled.as_ref().and_then(|calls| calls.first_missed.clone());
         let is_exempt =
             next.name().zip(report.as_ref()).is_some_and(|(name, run)| run.is_changed(name));
@@ -57,7 +58,7 @@ impl State {
             Some(name) if !is_exempt && !job.has_begun(next) => {
                 Some(PathObstacle::Missed(name.clone()))
             }
-            _ => self.interrupted_step(&job, holding.token, next).map(PathObstacle::Interrupted),
+            _ => self.interrupted_step(&job, lease_ref.token, next).map(PathObstacle::Interrupted),
         };
 
         let verdict = match obstacle {
@@ -68,7 +69,7 @@ impl State {
             }
             None => {
                 if let NextCall::Step { name, max_attempts } = next {
-                    self.start_step(number, holding, (name, *max_attempts), changes)?;
+                    self.start_step(number, lease_ref, (name, *max_attempts), changes)?;
                 }
                 if let Some(calls) = &uncalled {
                     self.narrow_optional(number, calls.optional);
@@ -119,9 +120,9 @@ impl State {
     }
 
     /// Keeps only these places optional. A call that a run has made since the retry is on the job's new path.
-    fn narrow_optional(&mut self, number: JobNumber, places: Option<(u64, u64)>) {
-        let optional = places.map_or((0, 0), |(first, last)| (first.saturating_sub(1), last));
-        if self.job_numbered(number).saved().is_some_and(|saved| saved.optional != optional) {
+    fn narrow_optional(&mut self, number: JobNumber, sequences: Option<(u64, u64)>) {
+        let optional = sequences.map_or((0, 0), |(first, last)| (first.saturating_sub(1), last));
+        if self.job_by_number(number).saved().is_some_and(|saved| saved.optional != optional) {
             self.edit_saved(number, |saved| saved.optional = optional);
         }
     }
@@ -150,7 +151,7 @@ impl State {
     /// Records that the running steps of an attempt weren't interrupted, because they have asked to run again later.
     pub(super) fn snooze_steps(&mut self, number: JobNumber, token: Token) {
         let is_running = |start: &StepError| start.started_in() == Some(token);
-        if self.job_numbered(number).workflow().errors.iter().any(is_running) {
+        if self.job_by_number(number).workflow().errors.iter().any(is_running) {
             self.edit_saved(number, |saved| {
                 saved.edit_workflow(|workflow| {
                     for start in workflow.errors.iter_mut().filter(|start| is_running(start)) {
@@ -165,29 +166,28 @@ impl State {
     fn start_step(
         &mut self,
         number: JobNumber,
-        holding: &LeaseRef,
+        lease: &LeaseRef,
         (name, max_attempts): (&StepName, Option<u32>),
         changes: &mut Vec<Change>,
     ) -> Result<(), Rejection> {
-        let job = self.job_numbered(number);
+        let job = self.job_by_number(number);
         let known = job.workflow().error(name);
         let has_value = job.saved().is_some_and(|saved| saved.step(name).is_some());
         if has_value
             || known
-                .is_some_and(|error| error.attempt > 0 || error.started_in() == Some(holding.token))
+                .is_some_and(|error| error.attempt > 0 || error.started_in() == Some(lease.token))
         {
             return Ok(());
         }
         self.check_saved_limits(&job, known.is_none(), "", 0)?;
         let is_only_attempt = self.has_one_attempt(&job, max_attempts);
 
-        self.start(holding, changes)?;
+        self.start(lease, changes)?;
         self.rev.0 += 1;
         let at = self.wall;
         self.edit_saved(number, |saved| {
             let sequence = saved.next_sequence();
-            let start =
-                StepError::start(name.clone(), holding.token, is_only_attempt, at, sequence);
+            let start = StepError::start(name.clone(), lease.token, is_only_attempt, at, sequence);
             saved.edit_workflow(|workflow| {
                 workflow.errors.retain(|error| error.name != *name);
                 push(&mut workflow.errors, start);
@@ -199,23 +199,20 @@ impl State {
     fn end_refused_run(
         &mut self,
         number: JobNumber,
-        Proceed { holding, next, .. }: &Proceed,
+        Proceed { lease, next, .. }: &Proceed,
         obstacle: &PathObstacle,
         changes: &mut Vec<Change>,
     ) -> Result<(), Rejection> {
         match obstacle {
-            PathObstacle::Missed(missed) => self.stop(number, holding, missed, next, changes),
+            PathObstacle::Missed(missed) => self.stop(number, lease, missed, next, changes),
             // The function must not get an error for the step, because it would compensate an effect that may have happened.
             PathObstacle::Interrupted(name) => {
                 let error = format!(
                     "step {name} was interrupted, and has only one attempt. Check whether it had its effect: a retry of the job \
                      runs it again"
                 );
-                let fail = Fail {
-                    holding: holding.clone(),
-                    error: Some(error.into()),
-                    retry: Retry::Never,
-                };
+                let fail =
+                    Fail { lease: lease.clone(), error: Some(error.into()), retry: Retry::Never };
                 self.fail(&fail, changes).map(drop)
             }
         }
@@ -225,7 +222,7 @@ impl State {
     fn stop(
         &mut self,
         number: JobNumber,
-        holding: &LeaseRef,
+        lease: &LeaseRef,
         missed: &StepName,
         next: &NextCall,
         changes: &mut Vec<Change>,
@@ -238,15 +235,15 @@ impl State {
             runs: earlier.map_or(0, |stop| stop.runs).saturating_add(1),
         };
 
-        let delay_ms = stop.backoff_ms(&holding.job);
+        let delay_ms = stop.backoff_ms(&lease.job);
         let release = ReleaseWithDetails {
-            release: Release { holding: holding.clone(), delay_ms },
+            release: Release { lease: lease.clone(), delay_ms },
             reason: Some(format!("the workflow was stopped, because it missed {missed}").into()),
             is_unstarted: false,
         };
         self.release(release, changes)?;
 
-        if !self.job_numbered(number).state().is_terminal() {
+        if !self.job_by_number(number).state().is_terminal() {
             self.restart_age(number);
             self.insert_stop(number, stop);
         }
@@ -279,7 +276,7 @@ impl State {
 
     /// Lets a stopped job run now, because an operator has retried it.
     pub(super) fn wake_stopped(&mut self, number: JobNumber, changes: &mut Vec<Change>) {
-        if self.job_numbered(number).state() == JobState::Scheduled {
+        if self.job_by_number(number).state() == JobState::Scheduled {
             let phase = self.phase_after(Delay::For(0));
             self.transition(number, changes, |job| job.phase = phase);
             self.restart_age(number);

@@ -50,14 +50,14 @@ impl Job {
     /// The size of everything that clients and workers wrote into the job, bytes. This is most of the job's memory.
     pub fn content_bytes(&self) -> usize {
         let errors: usize = self.attempts.iter().map(error_bytes).sum();
-        if self.extras.is_none() {
+        if self.optional_fields.is_none() {
             return self.payload.len() + errors;
         }
         let tags = self.tags().into_iter().flat_map(Tags::iter);
         let tags: usize = tags.map(|(key, value)| key.len() + value.len()).sum();
         let relations = self.relations().into_iter().flat_map(|relations| &relations.depends_on);
         let relations: usize = relations.map(|job| job.as_str().len()).sum();
-        let reported = self.report().map_or(0, |report| {
+        let reported = self.output().map_or(0, |report| {
             let parts = [&report.progress, &report.result];
             parts.into_iter().flatten().map(bytes::Bytes::len).sum()
         });

@@ -119,7 +119,7 @@ impl State {
     /// When a finished job's retention ends, and how long its tombstone then stays, ms. Failed jobs always have the default
     /// periods; after them, the limits for dead letters apply.
     pub(crate) fn periods_of(&self, ending: JobEnd) -> (ClockMs, u64) {
-        if ending.how == EndState::Failed {
+        if ending.end_state == EndState::Failed {
             return (ending.retained_until(), self.limits.tombstone_ms(self.limits.retention_ms));
         }
         (self.retention.shifted(ending.reap_at), self.limits.tombstone_ms(self.retention_ms()))
@@ -129,7 +129,7 @@ impl State {
     pub(crate) fn id_deadline(&self, ending: JobEnd) -> ClockMs {
         let ended_at = ClockMs(ending.retained_until().0.saturating_sub(self.limits.retention_ms));
         let earlier = self.retention.earlier.iter().find(|(changed_at, _)| ended_at <= *changed_at);
-        let longest_ms = earlier.map_or(0, |it| it.1).max(self.id_retention_ms());
+        let longest_ms = earlier.map_or(0, |entry| entry.1).max(self.id_retention_ms());
         let (retained_until, tombstone_ms) = self.periods_of(ending);
         ended_at.after(longest_ms).max(retained_until.after(tombstone_ms))
     }

@@ -54,14 +54,14 @@ impl State {
             self.wake_stopped(number, changes);
         } else {
             let number = self.check_retry(id, dependencies)?;
-            self.put_back(number, dependencies, changes);
+            self.requeue(number, dependencies, changes);
         }
-        Ok(CommandReply::Retried { once: CallEffect::First, jobs: vec![id.clone()] })
+        Ok(CommandReply::Retried { effect: CallEffect::First, jobs: vec![id.clone()] })
     }
 
     fn check_retry(&self, id: &JobId, dependencies: Dependencies) -> Result<JobNumber, Rejection> {
-        let number = self.check_put_back(id, dependencies)?;
-        let job = self.current(self.job_numbered(number));
+        let number = self.check_requeue(id, dependencies)?;
+        let job = self.current(self.job_by_number(number));
         if job.has_unsaved_outcomes() {
             return Err(job.refusal(SavedRefusal::UnsavedOutcomes));
         }
@@ -77,15 +77,15 @@ impl State {
         if self.is_waiting_dead_letter(id) {
             return self.check_move_back(id).map(|(number, ..)| number);
         }
-        let number = self.check_put_back(id, dependencies)?;
+        let number = self.check_requeue(id, dependencies)?;
         if self.is_batch(number) {
-            return Err(self.current(self.job_numbered(number)).refusal(SavedRefusal::IsBatch));
+            return Err(self.current(self.job_by_number(number)).refusal(SavedRefusal::IsBatch));
         }
         Ok(number)
     }
 
     /// Carries out a retry that [`State::check_retry_from`] has accepted.
-    pub(super) fn put_or_move_back(
+    pub(super) fn requeue_or_move_back(
         &mut self,
         id: &JobId,
         number: JobNumber,
@@ -95,7 +95,7 @@ impl State {
         if self.is_waiting_dead_letter(id) {
             return self.move_back(id, None, changes).map(drop);
         }
-        self.put_back(number, dependencies, changes);
+        self.requeue(number, dependencies, changes);
         Ok(())
     }
 
@@ -107,7 +107,7 @@ impl State {
             && matches!(job.state(), JobState::Pending | JobState::Scheduled)
     }
 
-    fn check_put_back(
+    fn check_requeue(
         &self,
         id: &JobId,
         dependencies: Dependencies,
@@ -124,7 +124,7 @@ impl State {
         if let Some(reason) = self.family_refusal(&job) {
             return Err(job.refusal(reason));
         }
-        self.existing(&job.attributes.queue)?;
+        self.existing_queue(&job.attributes.queue)?;
         if dependencies == Dependencies::Await
             && let Some(gone) = self.gone_dependency(&job)
         {
@@ -133,51 +133,51 @@ impl State {
             );
             return Err(invalid("ignore_dependencies", reason));
         }
-        self.room(&job.attributes.queue).take(job.size())?;
+        self.headroom(&job.attributes.queue).take(job.size())?;
         Ok(job.number)
     }
 
     pub(crate) fn retry_jobs(
         &mut self,
         retry: &RetryJobs,
-        reach: Option<&QueueRestriction>,
+        restriction: Option<&QueueRestriction>,
         changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
-        self.existing(&retry.queue)?;
+        self.existing_queue(&retry.queue)?;
         if !retry.state.is_terminal() {
             return Err(invalid("state", "must be terminal".into()));
         }
         if !(1..=RETRY_MAX).contains(&retry.limit) {
             return Err(invalid("limit", format!("must be 1 to {RETRY_MAX}")));
         }
-        Ok(self.put_back_all(&self.chosen(retry, reach), changes))
+        Ok(self.requeue_all(&self.selected_job_numbers(retry, restriction), changes))
     }
 
-    fn put_back_all(&mut self, numbers: &[JobNumber], changes: &mut Vec<Change>) -> CommandReply {
+    fn requeue_all(&mut self, numbers: &[JobNumber], changes: &mut Vec<Change>) -> CommandReply {
         let put_back = numbers.iter().map(|number| {
-            self.put_back(*number, Dependencies::Await, changes);
-            self.job_numbered(*number).id.clone()
+            self.requeue(*number, Dependencies::Await, changes);
+            self.job_by_number(*number).id.clone()
         });
-        CommandReply::Retried { once: CallEffect::First, jobs: put_back.collect() }
+        CommandReply::Retried { effect: CallEffect::First, jobs: put_back.collect() }
     }
 
-    pub(crate) fn put_back(
+    pub(crate) fn requeue(
         &mut self,
         number: JobNumber,
         dependencies: Dependencies,
         changes: &mut Vec<Change>,
     ) {
-        self.spare(number, changes);
+        self.exempt_from_purge(number, changes);
         self.set_suspect(number, false, changes);
         self.unread_set_of(number);
-        if self.job_numbered(number).state() == JobState::Completed {
-            self.start_over(number);
+        if self.job_by_number(number).state() == JobState::Completed {
+            self.reset_saved_state(number);
         }
         self.mark(number, |marks| {
             let dead_letter_of = marks.dead_letter_of.take().filter(|_| !marks.is_moved_out);
             *marks = JobMarks { dead_letter_of, ..JobMarks::default() };
         });
-        let job = self.job_numbered(number);
+        let job = self.job_by_number(number);
         let RetriedDependencies { unmet, completed, .. } = match dependencies {
             Dependencies::Await => self.retried_dependencies(&job),
             Dependencies::Ignore => RetriedDependencies::default(),
@@ -201,7 +201,9 @@ impl State {
             if let Some(relations) = job.relations_mut() {
                 relations.wait_for(unmet);
             }
-            if let Some(conditional) = job.conditional_mut().filter(|it| it.depends_min.is_some()) {
+            if let Some(conditional) =
+                job.conditions_mut().filter(|conditions| conditions.depends_min.is_some())
+            {
                 conditional.met = completed;
             }
         });
@@ -219,22 +221,24 @@ impl State {
         let (waits, mut found) = (self.waits_for_failed(job), RetriedDependencies::default());
         let was_lost = |id: &JobId| {
             // Version 6 recorded it only in the job's error.
-            let failure = job.report().and_then(|report| report.failure.as_deref());
+            let failure = job.output().and_then(|report| report.failure.as_deref());
             self.has_lost(job, id)
-                || failure.is_some_and(|it| it == dependency::reason(id, JobState::Expired))
+                || failure
+                    .is_some_and(|failure| failure == dependency::reason(id, JobState::Expired))
         };
         for id in job.depends_on().iter().collect::<BTreeSet<_>>() {
-            let kept = self.dependency_of(job, id);
-            let state = kept.as_ref().map(|kept| self.state_for_dependents(kept));
-            let is_gone = match &kept {
+            let found_job_or_tombstone = self.dependency_of(job, id);
+            let state =
+                found_job_or_tombstone.as_ref().map(|found| self.state_for_dependents(found));
+            let is_gone = match &found_job_or_tombstone {
                 _ if state == Some(JobState::Completed) => {
                     found.completed += 1;
                     false
                 }
                 Some(FoundJobOrTombstone::Job(other))
-                    if (!waits || other.was_there_for(job)) && !is_behind(other, job) =>
+                    if (!waits || other.existed_when_added(job)) && !is_behind(other, job) =>
                 {
-                    if state.is_some_and(|it| !it.is_terminal())
+                    if state.is_some_and(|state| !state.is_terminal())
                         || waits && self.indexes.dependents.holds_retried_jobs(other)
                     {
                         found.unmet.insert(id.clone());
@@ -248,7 +252,7 @@ impl State {
             };
             found.gone = found.gone.or_else(|| is_gone.then(|| id.clone()));
         }
-        if let Some((least, _)) = job.some_of_dependencies() {
+        if let Some((least, _)) = job.depends_min_progress() {
             found.gone.take_if(|_| found.completed as usize + found.unmet.len() >= least as usize);
             found.unmet.retain(|_| found.completed < least);
         }

@@ -14,7 +14,7 @@ impl State {
         dependencies: Dependencies,
     ) -> Result<(JobNumber, u64), Rejection> {
         let number = self.check_retry_from(id, dependencies)?;
-        let job = self.current(self.job_numbered(number));
+        let job = self.current(self.job_by_number(number));
         if job.has_unsaved_outcomes() {
             return Err(job.refusal(SavedRefusal::UnsavedOutcomes));
         }
@@ -26,9 +26,9 @@ impl State {
         };
         let mut first = u64::MAX;
         for name in names {
-            let error = job.workflow().failures().find(|it| it.name == *name);
-            let place = error.map(|it| it.sequence).or_else(|| of_set(name));
-            first = first.min(place.ok_or_else(|| not_failed(name))?);
+            let error = job.workflow().failures().find(|error| error.name == *name);
+            let sequence = error.map(|error| error.sequence).or_else(|| of_set(name));
+            first = first.min(sequence.ok_or_else(|| not_failed(name))?);
         }
         Ok((number, first))
     }
@@ -41,17 +41,17 @@ impl State {
         changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
         let (number, first) = self.check_retry_only(id, names, dependencies)?;
-        if let Some(token) = self.job_numbered(number).last_token() {
+        if let Some(token) = self.job_by_number(number).last_token() {
             self.mark_unhandled(number, token, names);
         }
-        self.put_or_move_back(id, number, dependencies, changes)?;
-        if self.job_numbered(number).saved().is_some_and(|saved| first < saved.sequence) {
+        self.requeue_or_move_back(id, number, dependencies, changes)?;
+        if self.job_by_number(number).saved().is_some_and(|saved| first < saved.sequence) {
             self.edit_saved(number, |saved| {
                 let (after, last) = saved.optional;
                 saved.optional = (if last > 0 { after.min(first) } else { first }, saved.sequence);
             });
         }
-        Ok(CommandReply::Retried { once: CallEffect::First, jobs: vec![id.clone()] })
+        Ok(CommandReply::Retried { effect: CallEffect::First, jobs: vec![id.clone()] })
     }
 }
 

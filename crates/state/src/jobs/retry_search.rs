@@ -18,13 +18,13 @@ pub struct RetrySearch {
     /// The payload bytes of `jobs`.
     bytes: u64,
     /// The caller's queues, if it has only some.
-    reach: Option<QueueRestriction>,
+    restriction: Option<QueueRestriction>,
 }
 
 impl RetrySearch {
     /// A search for a caller that may be limited to some queues.
-    pub fn within(reach: Option<QueueRestriction>) -> Self {
-        Self { reach, ..Self::default() }
+    pub fn restricted(restriction: Option<QueueRestriction>) -> Self {
+        Self { restriction, ..Self::default() }
     }
 }
 
@@ -33,9 +33,12 @@ impl State {
     pub fn search_retriable(&self, retry: &RetryJobs, search: &mut RetrySearch) {
         let first = search.next.take().unwrap_or_default();
         let counts = self.indexes.counts.queues.get(&retry.queue);
-        let Some(counts) = counts.filter(|_| self.existing(&retry.queue).is_ok()) else { return };
-        let mut room = self.room(&retry.queue);
-        if !search.jobs.is_empty() && room.take_all(search.jobs.len() as u64, search.bytes).is_err()
+        let Some(counts) = counts.filter(|_| self.existing_queue(&retry.queue).is_ok()) else {
+            return;
+        };
+        let mut headroom = self.headroom(&retry.queue);
+        if !search.jobs.is_empty()
+            && headroom.take_all(search.jobs.len() as u64, search.bytes).is_err()
         {
             search.is_full = true;
             return;
@@ -45,20 +48,20 @@ impl State {
             if search.jobs.len() >= retry.limit.min(RETRY_MAX) as usize {
                 return;
             }
-            let job = self.job_numbered(number);
+            let job = self.job_by_number(number);
             if self.gone_dependency(&job).is_some()
                 || job.has_unsaved_outcomes()
                 || self.family_refusal(&job).is_some()
                 || self.is_unsafe_in_bulk(&job)
-                || !self.is_within(search.reach.as_ref(), number, &BulkAction::Retry)
-                || room.check_size(0, job.size()).is_err()
+                || !self.is_within(search.restriction.as_ref(), number, &BulkAction::Retry)
+                || headroom.check_size(0, job.size()).is_err()
             {
                 skipped_dependencies += job.depends_on().len().max(1);
                 if skipped_dependencies > SKIPPED_DEPENDENCIES_MAX {
                     search.next = Some(JobNumber(number.0 + 1));
                     return;
                 }
-            } else if room.take(job.size()).is_ok() {
+            } else if headroom.take(job.size()).is_ok() {
                 search.jobs.push(number);
                 search.bytes += job.size();
             } else {
@@ -70,17 +73,17 @@ impl State {
 
     /// The dry run of [`crate::Action::RetryJobs`]: the finished jobs that it would put back now.
     pub fn retriable(&self, retry: &RetryJobs) -> Vec<JobId> {
-        let numbers = self.chosen(retry, None);
-        numbers.into_iter().map(|number| self.job_numbered(number).id.clone()).collect()
+        let numbers = self.selected_job_numbers(retry, None);
+        numbers.into_iter().map(|number| self.job_by_number(number).id.clone()).collect()
     }
 
     /// The numbers of the same jobs.
-    pub(crate) fn chosen(
+    pub(crate) fn selected_job_numbers(
         &self,
         retry: &RetryJobs,
-        reach: Option<&QueueRestriction>,
+        restriction: Option<&QueueRestriction>,
     ) -> Vec<JobNumber> {
-        let mut search = RetrySearch::within(reach.cloned());
+        let mut search = RetrySearch::restricted(restriction.cloned());
         self.search_retriable(retry, &mut search);
         search.jobs
     }

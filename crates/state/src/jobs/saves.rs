@@ -77,73 +77,74 @@ impl State {
         save: Save,
         changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
-        let Save { holding, target, value } = save;
+        let Save { lease, target, value } = save;
         let is_workflow = matches!(target, SaveTarget::WorkflowStep(_));
         match target {
             SaveTarget::Step(name) | SaveTarget::WorkflowStep(name) => {
-                self.save_step(&holding, name, value, is_workflow, changes)
+                self.save_step(&lease, name, value, is_workflow, changes)
             }
-            SaveTarget::Checkpoint(given) => self.save_checkpoint(&holding, given, value, changes),
-            SaveTarget::StepError(failure) => self.save_error(&holding, failure, value, changes),
+            SaveTarget::Checkpoint(given) => self.save_checkpoint(&lease, given, value, changes),
+            SaveTarget::StepError(failure) => self.save_error(&lease, failure, value, changes),
         }
     }
 
     fn save_step(
         &mut self,
-        holding: &LeaseRef,
+        lease: &LeaseRef,
         name: StepName,
         value: Arc<str>,
         is_workflow: bool,
         changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
-        let number = self.leased_job(holding)?;
-        let (job, at) = (self.job_numbered(number), self.wall);
+        let number = self.leased_job(lease)?;
+        let (job, at) = (self.job_by_number(number), self.wall);
         if let Some(first) = job.saved().and_then(|saved| saved.step(&name)) {
             return Ok(CommandReply::Saved {
-                once: CallEffect::Duplicate,
+                effect: CallEffect::Duplicate,
                 is_same: first.value == value,
             });
         }
         let error_bytes = job.workflow().error(&name).map(|error| error.message.len());
         job.check_writable()?;
         self.check_saved_limits(&job, error_bytes.is_none(), &value, error_bytes.unwrap_or(0))?;
-        self.start(holding, changes)?;
+        self.start(lease, changes)?;
         self.job_mut(number).flag_last_attempt(AttemptFlags::ADVANCED);
         self.rev.0 += 1;
         self.edit_saved(number, |saved| {
             if error_bytes.is_some() {
-                saved.edit_workflow(|it| it.errors.retain(|error| error.name != name));
+                saved.edit_workflow(|workflow| workflow.errors.retain(|error| error.name != name));
             }
             let step = saved.new_value(name, value, at);
             push(&mut saved.steps, step);
         });
         if is_workflow {
-            self.note_outcome(number);
+            self.record_outcome(number);
         }
-        Ok(CommandReply::Saved { once: CallEffect::First, is_same: true })
+        Ok(CommandReply::Saved { effect: CallEffect::First, is_same: true })
     }
 
     fn save_checkpoint(
         &mut self,
-        holding: &LeaseRef,
+        lease: &LeaseRef,
         given: u64,
         value: Arc<str>,
         changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
-        let number = self.leased_job(holding)?;
-        let (job, at) = (self.job_numbered(number), self.wall);
-        let (last, replaced_bytes) =
-            job.checkpoint().map_or((0, 0), |it| (it.number, it.value.len()));
+        let number = self.leased_job(lease)?;
+        let (job, at) = (self.job_by_number(number), self.wall);
+        let (last, replaced_bytes) = job
+            .checkpoint()
+            .map_or((0, 0), |checkpoint| (checkpoint.number, checkpoint.value.len()));
         let is_same = job.checkpoint().is_some_and(|last| last.value == value);
         if is_same && given == last {
-            return Ok(CommandReply::Saved { once: CallEffect::Duplicate, is_same });
+            return Ok(CommandReply::Saved { effect: CallEffect::Duplicate, is_same });
         }
         if given.checked_sub(1) != Some(last) {
             return Err(job.refusal(SavedRefusal::CheckpointNumber(last)));
         }
         job.check_writable()?;
         self.check_saved_limits(&job, false, &value, replaced_bytes)?;
-        self.start(holding, changes)?;
+        self.start(lease, changes)?;
         if !is_same {
             self.job_mut(number).flag_last_attempt(AttemptFlags::ADVANCED);
         }
@@ -153,7 +154,7 @@ impl State {
             let sequence = saved.next_sequence();
             saved.checkpoint = Some(Box::new(Checkpoint { number: given, value, at, sequence }));
         });
-        Ok(CommandReply::Saved { once: CallEffect::First, is_same: true })
+        Ok(CommandReply::Saved { effect: CallEffect::First, is_same: true })
     }
 
     /// Whether the loss of a job's lease doesn't count, because the attempt saved something new.
@@ -162,7 +163,10 @@ impl State {
             && job.saved().is_some_and(|saved| saved.free_attempts < FREE_ATTEMPTS_MAX)
             && !job.has_unsaved_outcomes()
             && self.attempt_limit(job) > 1
-            && job.conditional().and_then(|it| it.ends_by).is_none_or(|end| self.clock < end)
+            && job
+                .conditions()
+                .and_then(|conditions| conditions.ends_by)
+                .is_none_or(|end| self.clock < end)
     }
 
     /// The dry run of a retry that forgets the name `from`, and all that was saved later. Returns its place in that order.
@@ -195,8 +199,8 @@ impl State {
         let number = self.check_retry_from(id, dependencies)?;
         let first = self.can_forget(id, from)?;
         self.edit_sets(number, |set| set.unhandled_in = None);
-        self.put_or_move_back(id, number, dependencies, changes)?;
-        if self.job_numbered(number).saved().is_some() {
+        self.requeue_or_move_back(id, number, dependencies, changes)?;
+        if self.job_by_number(number).saved().is_some() {
             // Unread signals count as messages, which stay.
             let keeps_signals = self.version >= Version::TENTH;
             let mut waits = BTreeSet::new();
@@ -214,9 +218,9 @@ impl State {
                     }
                     !is_discarded || unread_signals.contains(&wait.name)
                 });
-                saved
-                    .checkpoint
-                    .take_if(|it| it.sequence >= first && it.sequence != RESTART_SEQUENCE);
+                saved.checkpoint.take_if(|checkpoint| {
+                    checkpoint.sequence >= first && checkpoint.sequence != RESTART_SEQUENCE
+                });
                 saved.compact();
                 waits.extend(saved.waits.iter().map(|wait| wait.name.clone()));
                 saved.edit_workflow(|workflow| {
@@ -226,7 +230,7 @@ impl State {
             });
             self.drop_sets(number, |name| !waits.contains(name));
         }
-        Ok(CommandReply::Retried { once: CallEffect::First, jobs: vec![id.clone()] })
+        Ok(CommandReply::Retried { effect: CallEffect::First, jobs: vec![id.clone()] })
     }
 
     /// Drops the values of a completed job. Its waits and keys stay, to identify repeated calls.
@@ -260,23 +264,22 @@ impl State {
     }
 
     /// Lets a completed job start from nothing. It still ignores the messages that it has had.
-    pub(super) fn start_over(&mut self, number: JobNumber) {
-        let keys = self.job_numbered(number).workflow().keys.clone();
+    pub(super) fn reset_saved_state(&mut self, number: JobNumber) {
+        let keys = self.job_by_number(number).workflow().keys.clone();
         self.drop_saved(number);
         if !keys.is_empty() {
-            self.edit_saved(number, |saved| saved.edit_workflow(|it| it.keys = keys));
+            self.edit_saved(number, |saved| saved.edit_workflow(|workflow| workflow.keys = keys));
         }
     }
 
     fn free_later(&mut self, SavedState { steps, signals, waits, workflow, .. }: SavedState) {
-        let garbage = &mut self.indexes.garbage;
-        garbage
-            .throw(steps.into_iter().chain(signals).map(drop).chain(waits.into_iter().map(drop)));
+        let garbage = &mut self.indexes.deferred_drops;
+        garbage.push(steps.into_iter().chain(signals).map(drop).chain(waits.into_iter().map(drop)));
         if let Some(WorkflowState { errors, receives, messages, .. }) =
             workflow.and_then(Arc::into_inner)
         {
             let messages = receives.into_iter().map(drop).chain(messages.into_iter().map(drop));
-            garbage.throw(errors.into_iter().map(drop).chain(messages));
+            garbage.push(errors.into_iter().map(drop).chain(messages));
         }
     }
 
@@ -284,9 +287,9 @@ impl State {
     pub(crate) fn edit_saved(&mut self, number: JobNumber, edit: impl FnOnce(&mut SavedState)) {
         self.edit_holds(number, |holds| {
             edit(Arc::make_mut(holds.saved.get_or_insert_default()));
-            holds.saved.take_if(|it| it.is_empty());
+            holds.saved.take_if(|saved| saved.is_empty());
         });
-        let job = self.job_numbered(number);
+        let job = self.job_by_number(number);
         if job.marks().is_superseded && job.has_progress() {
             self.mark(number, |marks| marks.is_superseded = false);
         }

@@ -23,14 +23,14 @@ use crate::{
 impl State {
     pub(crate) fn start(
         &mut self,
-        holding: &LeaseRef,
+        lease: &LeaseRef,
         changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
-        let number = match self.judge(holding, LeaseHolderCall::Start)? {
-            NewOrRepeatedCall::Due(number) => number,
+        let number = match self.check_lease_call(lease, LeaseHolderCall::Start)? {
+            NewOrRepeatedCall::New(number) => number,
             NewOrRepeatedCall::Repeated(reply) => return Ok(reply),
         };
-        let job = self.job_numbered(number);
+        let job = self.job_by_number(number);
         let (state, has_started) = (job.state(), job.last_attempt_has(AttemptFlags::STARTED));
         if has_started {
             return Ok(CommandReply::Started(CallEffect::Duplicate));
@@ -47,24 +47,28 @@ impl State {
         heartbeat: &Heartbeat,
         changes: &mut Vec<Change>,
     ) -> CommandReply {
-        let beaten = |beat: &HeartbeatItem| HeartbeatResult {
-            job: beat.holding.job.clone(),
-            token: beat.holding.token,
-            status: self.beat(beat, changes),
+        let beaten = |item: &HeartbeatItem| HeartbeatResult {
+            job: item.lease.job.clone(),
+            token: item.lease.token,
+            status: self.extend_lease(item, changes),
         };
         let items: Vec<HeartbeatResult> = heartbeat.items.iter().map(beaten).collect();
-        let drain = self.note_heartbeat(heartbeat, &items);
+        let drain = self.record_heartbeat(heartbeat, &items);
         CommandReply::Heartbeat { items, drain }
     }
 
-    fn beat(&mut self, beat: &HeartbeatItem, changes: &mut Vec<Change>) -> HeartbeatItemStatus {
-        let LeaseRef { job: id, token } = &beat.holding;
+    fn extend_lease(
+        &mut self,
+        item: &HeartbeatItem,
+        changes: &mut Vec<Change>,
+    ) -> HeartbeatItemStatus {
+        let LeaseRef { job: id, token } = &item.lease;
         let (number, state) = match self.find(id) {
             Some(FoundJobOrTombstone::Job(job)) if job.lease_under(*token).is_some() => {
                 (job.number, job.state())
             }
-            _ if self.ended_as(&beat.holding) == Some(AttemptEnd::Cancelled) => {
-                self.extend_cancelled_run(&beat.holding, beat.lease_ms);
+            _ if self.ended_as(&item.lease) == Some(AttemptEnd::Cancelled) => {
+                self.extend_cancelled_run(&item.lease, item.lease_ms);
                 return HeartbeatItemStatus::CancelRequested;
             }
             _ => return HeartbeatItemStatus::Lost,
@@ -75,16 +79,16 @@ impl State {
         let clock = self.clock;
         let mut lease_expires_in_ms = 0;
 
-        self.adjust(number, |job| {
-            let ends_by = job.conditional().and_then(|conditional| conditional.ends_by);
+        self.edit_deadline(number, |job| {
+            let ends_by = job.conditions().and_then(|conditional| conditional.ends_by);
             if let Phase::Leased(lease) = &mut job.phase {
-                lease.extend(clock, beat.lease_ms);
+                lease.extend(clock, item.lease_ms);
                 lease.deadline = ends_by.map_or(lease.deadline, |by| lease.deadline.min(by));
                 lease_expires_in_ms = lease.remaining_ms(clock);
             }
         });
-        if beat.progress.is_some() {
-            self.resize(number, |job| job.report_mut().progress.clone_from(&beat.progress));
+        if item.progress.is_some() {
+            self.edit_size(number, |job| job.output_mut().progress.clone_from(&item.progress));
         }
         HeartbeatItemStatus::Extended { lease_expires_in_ms }
     }
@@ -94,14 +98,14 @@ impl State {
         set: &SetLease,
         changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
-        let number = self.leased_job(&set.holding)?;
+        let number = self.leased_job(&set.lease)?;
         if set.lease_ms == 0 {
             self.lose_lease(number, AttemptEnd::Expired, changes);
             return Ok(CommandReply::LeaseSet);
         }
         let deadline = self.clock.after(lease::in_range(set.lease_ms));
-        self.adjust(number, |job| {
-            let ends_by = job.conditional().and_then(|conditional| conditional.ends_by);
+        self.edit_deadline(number, |job| {
+            let ends_by = job.conditions().and_then(|conditional| conditional.ends_by);
             if let Phase::Leased(lease) = &mut job.phase {
                 lease.deadline = ends_by.map_or(deadline, |by| deadline.min(by));
             }
@@ -116,33 +120,35 @@ impl State {
         modes: &[Option<OnDuplicate>],
         changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
-        self.note_report(&complete.holding, changes);
-        let verb = LeaseHolderCall::Complete(complete.then.len());
-        let number = match self.judge(&complete.holding, verb)? {
-            NewOrRepeatedCall::Due(number) => number,
+        self.handle_cancelled_run_report(&complete.lease, changes);
+        let call = LeaseHolderCall::Complete(complete.follow_ups.len());
+        let number = match self.check_lease_call(&complete.lease, call)? {
+            NewOrRepeatedCall::New(number) => number,
             NewOrRepeatedCall::Repeated(reply) => return Ok(reply),
         };
-        let checked = self.check(complete.then, conditions, modes)?;
+        let checked = self.validate_jobs(complete.follow_ups, conditions, modes)?;
         self.check_follow_ups(number, &checked)?;
-        let ended = AttemptOutcome::plainly(AttemptEnd::Completed, self.wall);
-        let (phase, mut has_saved) = (self.ending(EndState::Completed), false);
+        let ended = AttemptOutcome::without_error(AttemptEnd::Completed, self.wall);
+        let (phase, mut has_saved) = (self.ended_phase(EndState::Completed), false);
         self.transition(number, changes, |job| {
             has_saved = job.saved().is_some();
             job.end_attempt(ended);
             job.phase = phase;
             if complete.result.is_some() {
-                job.report_mut().result = complete.result;
+                job.output_mut().result = complete.result;
             }
         });
         if has_saved {
             self.drop_values(number);
         }
-        let then = self.enqueue(checked, modes, &BTreeSet::new(), changes);
-        if !then.is_empty() {
-            let token = complete.holding.token;
-            self.resize(number, |job| _ = job.report_mut().then.insert(token, then.clone()));
+        let follow_ups = self.enqueue(checked, modes, &BTreeSet::new(), changes);
+        if !follow_ups.is_empty() {
+            let token = complete.lease.token;
+            self.edit_size(number, |job| {
+                _ = job.output_mut().follow_ups.insert(token, follow_ups.clone())
+            });
         }
-        Ok(CommandReply::Completed { once: CallEffect::First, then })
+        Ok(CommandReply::Completed { effect: CallEffect::First, follow_ups })
     }
 
     pub(crate) fn fail(
@@ -150,22 +156,22 @@ impl State {
         fail: &Fail,
         changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
-        self.note_report(&fail.holding, changes);
-        let number = match self.judge(&fail.holding, LeaseHolderCall::Fail)? {
-            NewOrRepeatedCall::Due(number) => number,
+        self.handle_cancelled_run_report(&fail.lease, changes);
+        let number = match self.check_lease_call(&fail.lease, LeaseHolderCall::Fail)? {
+            NewOrRepeatedCall::New(number) => number,
             NewOrRepeatedCall::Repeated(reply) => return Ok(reply),
         };
-        let job = self.job_numbered(number);
+        let job = self.job_by_number(number);
         if fail.retry == Retry::WorkerGone && self.is_free_attempt(&job) {
             self.lose_lease(number, AttemptEnd::WorkerDown, changes);
-            return Ok(CommandReply::Retrying { once: CallEffect::First, run_at: self.wall });
+            return Ok(CommandReply::Retrying { effect: CallEffect::First, run_at: self.wall });
         }
-        let fate = match fail.retry {
+        let decision = match fail.retry {
             Retry::NeverInPlace => RetryDecision::Fails,
             Retry::Interrupted if self.is_free_attempt(&job) => RetryDecision::Resumes,
             retry => self.retry_decision(&job, retry != Retry::Never),
         };
-        let wait_ms = match (&fate, fail.retry) {
+        let wait_ms = match (&decision, fail.retry) {
             (RetryDecision::Moves(_) | RetryDecision::Resumes, _)
             | (_, Retry::Never | Retry::NeverInPlace | Retry::WorkerGone) => 0,
             (RetryDecision::Fails, _) if !job.marks().is_superseded => 0,
@@ -177,18 +183,18 @@ impl State {
 
         let is_crash = matches!(fail.retry, Retry::WorkerGone | Retry::Interrupted);
         let Loss { wait_ms, error } = if is_crash && self.version >= Version::TENTH {
-            self.judge_loss(number, &fate, fail.error.clone(), changes)
+            self.handle_lost_attempt(number, &decision, fail.error.clone(), changes)
         } else {
             self.set_suspect(number, false, changes);
             Loss { wait_ms, error: fail.error.clone() }
         };
 
-        let goes_on = !matches!(fate, RetryDecision::Fails | RetryDecision::IsSuperseded);
+        let goes_on = !matches!(decision, RetryDecision::Fails | RetryDecision::IsSuperseded);
         let run_at = goes_on.then(|| self.wall.after(wait_ms));
-        let ended = AttemptOutcome { how: AttemptEnd::Failed, at: self.wall, error, run_at };
-        self.end_without_success(number, ended, (fate, wait_ms), changes);
+        let ended = AttemptOutcome { end: AttemptEnd::Failed, at: self.wall, error, run_at };
+        self.end_without_success(number, ended, (decision, wait_ms), changes);
         Ok(match run_at {
-            Some(run_at) => CommandReply::Retrying { once: CallEffect::First, run_at },
+            Some(run_at) => CommandReply::Retrying { effect: CallEffect::First, run_at },
             None => CommandReply::Failed(CallEffect::First),
         })
     }
@@ -211,12 +217,12 @@ impl State {
         &mut self,
         number: JobNumber,
         ended: AttemptOutcome,
-        (fate, wait_ms): (RetryDecision, u64),
+        (decision, wait_ms): (RetryDecision, u64),
         changes: &mut Vec<Change>,
     ) {
-        let phase = match fate {
-            RetryDecision::Fails => self.ending(EndState::Failed),
-            RetryDecision::IsSuperseded => self.ending(EndState::Cancelled),
+        let phase = match decision {
+            RetryDecision::Fails => self.ended_phase(EndState::Failed),
+            RetryDecision::IsSuperseded => self.ended_phase(EndState::Cancelled),
             RetryDecision::Retries | RetryDecision::Resumes | RetryDecision::Moves(_) => {
                 self.phase_after(Delay::For(wait_ms))
             }
@@ -225,17 +231,17 @@ impl State {
         let version = self.version;
         self.transition(number, changes, |job| {
             has_paused = job.last_attempt_has(AttemptFlags::PAUSED_SHARE);
-            if matches!(fate, RetryDecision::Resumes)
+            if matches!(decision, RetryDecision::Resumes)
                 && let Some(saved) = job.saved_mut()
             {
                 saved.free_attempts += 1;
                 job.attempts_used -= 1;
             } else {
-                job.attempts_lost += u32::from(ended.how != AttemptEnd::Failed);
+                job.attempts_lost += u32::from(ended.end != AttemptEnd::Failed);
             }
             job.end_attempt(ended);
             job.phase = phase;
-            if matches!(fate, RetryDecision::Moves(_)) {
+            if matches!(decision, RetryDecision::Moves(_)) {
                 job.reset_attempts(version);
             }
         });
@@ -243,7 +249,7 @@ impl State {
             self.protect_delay(number, wait_ms, changes);
         }
         self.shorten_history(number);
-        match fate {
+        match decision {
             RetryDecision::Moves(target) => {
                 self.report_dead_letter(number);
                 self.move_dead_letter(number, target, changes);
@@ -258,24 +264,27 @@ impl State {
         release: ReleaseWithDetails,
         changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
-        let ReleaseWithDetails { release: Release { holding, delay_ms }, reason, is_unstarted } =
+        let ReleaseWithDetails { release: Release { lease, delay_ms }, reason, is_unstarted } =
             release;
-        self.note_report(&holding, changes);
-        let number = match self.judge(&holding, LeaseHolderCall::Release)? {
-            NewOrRepeatedCall::Due(number) => number,
+        self.handle_cancelled_run_report(&lease, changes);
+        let number = match self.check_lease_call(&lease, LeaseHolderCall::Release)? {
+            NewOrRepeatedCall::New(number) => number,
             NewOrRepeatedCall::Repeated(reply) => return Ok(reply),
         };
-        let job = self.job_numbered(number);
+        let job = self.job_by_number(number);
         let is_unstarted = is_unstarted && !job.last_attempt_has(AttemptFlags::STARTED);
         let is_snooze =
             delay_ms > 0 && !is_unstarted && !job.last_attempt_has(AttemptFlags::WAITED);
         let backoff = is_snooze.then(|| self.page_backoff(number)).flatten();
         let (backoff_ms, awaits_children) = backoff.unwrap_or_default();
-        let ran_before =
-            job.attempts.iter().nth_back(1).is_some_and(|it| !it.has(AttemptFlags::UNSTARTED));
+        let ran_before = job
+            .attempts
+            .iter()
+            .nth_back(1)
+            .is_some_and(|attempt| !attempt.has(AttemptFlags::UNSTARTED));
         let ended = AttemptOutcome {
             error: reason,
-            ..AttemptOutcome::plainly(AttemptEnd::Released, self.wall)
+            ..AttemptOutcome::without_error(AttemptEnd::Released, self.wall)
         };
         let is_due = |at| is_unstarted && !ran_before && !job.ages() && at <= self.promised_clock();
         // A drain after progress, or a backoff of a step or a page. A snooze ages the job, because nothing else would end a loop of them.
@@ -285,12 +294,12 @@ impl State {
                 || self.had_step_backoff(&job)
                 || awaits_children);
         let phase = if job.has_unsaved_outcomes() {
-            self.ending(EndState::Failed)
+            self.ended_phase(EndState::Failed)
         } else if self.ends_as_superseded(&job) {
-            self.ending(EndState::Cancelled)
+            self.ended_phase(EndState::Cancelled)
         } else if job.expires_at().is_some_and(is_due) {
             // A claim in this entry must not get it.
-            self.ending(EndState::Expired)
+            self.ended_phase(EndState::Expired)
         } else {
             let not_before = job.holds().and_then(|holds| holds.not_before).unwrap_or_default();
             self.phase_after(Delay::For(
@@ -312,10 +321,10 @@ impl State {
             }
         });
         if is_unstarted {
-            self.refund_grant(number, holding.token, changes);
+            self.refund_grant(number, lease.token, changes);
         }
         if is_snooze && self.version >= Version::TENTH {
-            self.snooze_steps(number, holding.token);
+            self.snooze_steps(number, lease.token);
         }
         if restarts_age {
             self.extend_age(number);
@@ -338,7 +347,7 @@ impl State {
         match number {
             _ if state == JobState::Cancelled => Ok(CommandReply::Cancelled(CallEffect::Duplicate)),
             Some(number) if !state.is_terminal() => {
-                self.check_cascade(&self.job_numbered(number))?;
+                self.check_cascade(&self.job_by_number(number))?;
                 self.cancel_job(number, changes);
                 Ok(CommandReply::Cancelled(CallEffect::First))
             }
@@ -353,12 +362,13 @@ impl State {
         cancel: &CancelByToken,
         changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
-        let LeaseRef { job: id, token } = &cancel.holding;
+        let LeaseRef { job: id, token } = &cancel.lease;
         let is_own = |queue: &QueueName| {
-            *queue == cancel.queue && self.reach.as_ref().is_none_or(|reach| reach.has(queue))
+            *queue == cancel.queue
+                && self.restriction.as_ref().is_none_or(|restriction| restriction.has(queue))
         };
         if let Some(FoundJobOrTombstone::Job(job)) =
-            self.find_anywhere(id).filter(|kept| self.has_moved_from(kept, Some(*token), is_own))
+            self.find_anywhere(id).filter(|found| self.has_moved_from(found, Some(*token), is_own))
             && job.attempt_under(*token).is_some()
         {
             // The reply is the same in every state, because the caller may have no access to the dead-letter queue.
@@ -369,7 +379,7 @@ impl State {
             }
             return Ok(CommandReply::Cancelled(CallEffect::First));
         }
-        match self.find(id).filter(|kept| kept.queue() == Some(&cancel.queue)) {
+        match self.find(id).filter(|found| found.queue() == Some(&cancel.queue)) {
             Some(FoundJobOrTombstone::Job(job))
                 if job.attempt_under(*token).is_some()
                     && (job.state().is_terminal()
@@ -381,9 +391,9 @@ impl State {
     }
 
     pub(crate) fn cancel_job(&mut self, number: JobNumber, changes: &mut Vec<Change>) {
-        self.note_cancelled_run(number);
-        let ended = AttemptOutcome::plainly(AttemptEnd::Cancelled, self.wall);
-        let phase = self.ending(EndState::Cancelled);
+        self.record_cancelled_run(number);
+        let ended = AttemptOutcome::without_error(AttemptEnd::Cancelled, self.wall);
+        let phase = self.ended_phase(EndState::Cancelled);
         self.transition(number, changes, |job| {
             if job.lease().is_some() {
                 job.end_attempt(ended);

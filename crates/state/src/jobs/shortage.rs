@@ -29,13 +29,13 @@ impl Job {
 impl State {
     /// Whether the leader has reported a shortage of disk or memory.
     pub fn is_short_of_space(&self) -> bool {
-        self.is_short
+        self.has_shortage
     }
 
     /// In a shortage, replaces a job's history and progress with a record of bounded size for the attempt that has just ended.
     #[inline]
     pub(crate) fn shorten_history(&mut self, number: JobNumber) {
-        if self.is_short {
+        if self.has_shortage {
             self.keep_last_attempt(number);
         }
     }
@@ -45,7 +45,7 @@ impl State {
         for attempt in self.jobs.get(number).iter().flat_map(|job| &job.attempts) {
             self.indexes.forget(number, attempt);
         }
-        self.resize(number, |job| {
+        self.edit_size(number, |job| {
             let Some(mut last) = job.attempts.pop() else { return };
             (last.worker, last.request_id) = NAMES.clone();
             if let Some(error) = last.ended.as_mut().and_then(|ended| ended.error.as_mut()) {
@@ -54,12 +54,12 @@ impl State {
             job.attempts = ThinVec::with_capacity(1);
             job.attempts.push(last);
             job.flag_last_attempt(AttemptFlags::SHORTENED);
-            job.extras = job.extras.take().and_then(|mut extras| {
-                let holds = extras.report.take().and_then(|report| report.holds);
-                extras.report = holds.map(|holds| {
+            job.optional_fields = job.optional_fields.take().and_then(|mut extras| {
+                let holds = extras.output.take().and_then(|report| report.holds);
+                extras.output = holds.map(|holds| {
                     Box::new(WorkerOutput { holds: Some(holds), ..WorkerOutput::default() })
                 });
-                extras.kept()
+                extras.into_stored()
             });
         });
     }

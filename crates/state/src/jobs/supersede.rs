@@ -30,11 +30,11 @@ impl State {
         }
         jobs.sort_unstable();
         let not_before =
-            jobs.iter().filter_map(|job| self.job_numbered(*job).holds()?.not_before).max();
-        jobs.retain(|job| Some(*job) != into && !self.job_numbered(*job).has_progress());
+            jobs.iter().filter_map(|job| self.job_by_number(*job).holds()?.not_before).max();
+        jobs.retain(|job| Some(*job) != into && !self.job_by_number(*job).has_progress());
         for number in jobs {
             self.mark(number, |marks| marks.is_superseded = true);
-            let job = self.job_numbered(number);
+            let job = self.job_by_number(number);
             if job.lease().is_none() && self.ends_as_superseded(&job) {
                 self.cancel_job(number, changes);
             }
@@ -60,7 +60,7 @@ impl State {
         delay_ms: u64,
         changes: &mut Vec<Change>,
     ) {
-        let job = self.job_numbered(number);
+        let job = self.job_by_number(number);
         let Some(key) = job.key().filter(|_| {
             delay_ms > 0
                 && job.last_attempt_has(AttemptFlags::PAUSED_SHARE)
@@ -76,11 +76,11 @@ impl State {
         };
         let Some(heir) = heir else { return };
         let end = self.end_of_delay(Delay::For(delay_ms));
-        self.resize(heir, |job| {
+        self.edit_size(heir, |job| {
             job.edit_holds(|holds| holds.not_before = holds.not_before.max(Some(end)));
         });
         // A prefetched job gets the delay when its worker releases it.
-        let job = self.job_numbered(heir);
+        let job = self.job_by_number(heir);
         if job.lease().is_none() && self.due_at(&job).is_some_and(|due| due < end) {
             let phase = self.phase_after(Delay::For(delay_ms));
             self.transition(heir, changes, |job| job.phase = phase);

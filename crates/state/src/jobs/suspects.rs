@@ -28,7 +28,7 @@ pub(super) struct Loss {
 impl Attempt {
     /// A reported crash is stored as a failure that is retried at once.
     fn was_lost(&self) -> bool {
-        self.ended.as_ref().is_some_and(|ended| match ended.how {
+        self.ended.as_ref().is_some_and(|ended| match ended.end {
             AttemptEnd::Expired | AttemptEnd::WorkerDown => true,
             AttemptEnd::Failed => ended.run_at == Some(ended.at),
             _ => false,
@@ -51,22 +51,22 @@ impl Job {
 
 impl State {
     /// Decides on the backoff and the error of an attempt that is about to end as lost, and whether its job is a suspect.
-    pub(super) fn judge_loss(
+    pub(super) fn handle_lost_attempt(
         &mut self,
         number: JobNumber,
-        fate: &RetryDecision,
+        decision: &RetryDecision,
         error: Option<Arc<str>>,
         changes: &mut Vec<Change>,
     ) -> Loss {
-        let job = self.job_numbered(number);
+        let job = self.job_by_number(number);
         let is_repeated = self.version >= Version::TENTH
-            && !matches!(fate, RetryDecision::Resumes)
+            && !matches!(decision, RetryDecision::Resumes)
             && job.holder().is_some_and(|worker| !worker.is_sqs())
             && job.was_just_lost();
-        let ends_by = job.conditional().and_then(|conditional| conditional.ends_by);
+        let ends_by = job.conditions().and_then(|conditional| conditional.ends_by);
         let is_crash = is_repeated && ends_by.is_none_or(|end| self.clock < end);
 
-        let backs_off = is_repeated && matches!(fate, RetryDecision::Retries);
+        let backs_off = is_repeated && matches!(decision, RetryDecision::Retries);
         let wait_ms = if backs_off {
             backoff::wait_ms(&job.attributes.backoff, &job.id, job.attempts_used)
         } else {
@@ -79,7 +79,7 @@ impl State {
         };
 
         // A lost attempt takes no space in a shortage.
-        let is_suspect = is_crash && backs_off && (job.is_suspect() || !self.is_short);
+        let is_suspect = is_crash && backs_off && (job.is_suspect() || !self.has_shortage);
         self.set_suspect(number, is_suspect, changes);
         Loss { wait_ms, error }
     }
@@ -92,7 +92,7 @@ impl State {
         is_suspect: bool,
         changes: &mut Vec<Change>,
     ) {
-        let job = self.job_numbered(number);
+        let job = self.job_by_number(number);
         if job.is_suspect() == is_suspect {
             return;
         }
@@ -109,23 +109,25 @@ impl State {
 
     #[cold]
     fn replace_needs(&mut self, number: JobNumber, needs: Needs) {
-        let before = self.job_numbered(number).into_owned();
+        let before = self.job_by_number(number).into_owned();
         if let Some(worker) = before.holder() {
             self.indexes.loads.free(worker, &before);
             self.indexes.distinct_needs.leave(&before);
         }
-        if let Some(conditional) = before.conditional() {
+        if let Some(conditional) = before.conditions() {
             self.needs.release(&conditional.needs);
         }
 
-        let mut conditional = before.conditional().cloned().unwrap_or_default();
+        let mut conditional = before.conditions().cloned().unwrap_or_default();
         conditional.needs = Arc::new(needs);
         let has_conditions = conditional != ConditionState::default();
         if has_conditions {
             conditional.needs = self.needs.share(conditional.needs);
         }
         let conditional = has_conditions.then(|| Box::new(conditional));
-        self.resize(number, |job| job.extras.get_or_insert_default().conditional = conditional);
+        self.edit_size(number, |job| {
+            job.optional_fields.get_or_insert_default().conditions = conditional
+        });
 
         if let Some(worker) = before.holder() {
             let after = self.jobs.get(number).expect("the job was just edited");

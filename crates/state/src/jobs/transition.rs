@@ -86,9 +86,9 @@ impl State {
     /// Like [`State::apply`], and also returns what happened to each job: first the effects of time, then those of the
     /// commands, in the order of their revisions.
     pub fn apply_watched(&mut self, entry: Entry) -> (ApplyResult, Vec<Transition>) {
-        self.watched = Some(Vec::with_capacity(entry.commands.len()));
+        self.transitions = Some(Vec::with_capacity(entry.commands.len()));
         let applied = self.apply(entry);
-        (applied, self.watched.take().unwrap_or_default())
+        (applied, self.transitions.take().unwrap_or_default())
     }
 
     /// Marks the latest event of a job that is about to move to a dead-letter queue.
@@ -98,8 +98,8 @@ impl State {
             return;
         }
 
-        let id = self.job_numbered(number).id.clone();
-        let latest = self.watched.iter_mut().flatten().rfind(|transition| transition.job == id);
+        let id = self.job_by_number(number).id.clone();
+        let latest = self.transitions.iter_mut().flatten().rfind(|transition| transition.job == id);
         if let Some(transition) = latest {
             transition.is_dead_lettered = true;
         }
@@ -115,7 +115,7 @@ impl Transition {
     }
 
     /// The events of a job that was just added.
-    pub(crate) fn of_added(job: &Job, rev: Rev) -> impl Iterator<Item = Self> {
+    pub(crate) fn from_added(job: &Job, rev: Rev) -> impl Iterator<Item = Self> {
         // A job never waits if it depends on a job that has already failed.
         let ended = job.state().is_terminal().then_some(TransitionKind::Failed);
         let kinds = [Some(TransitionKind::Added), ended].into_iter().flatten();
@@ -123,7 +123,7 @@ impl Transition {
     }
 
     /// The event of a job that had another state before.
-    pub(crate) fn of_change(before: &Phase, job: &Job, rev: Rev) -> Self {
+    pub(crate) fn from_change(before: &Phase, job: &Job, rev: Rev) -> Self {
         let was_leased = before.lease().is_some();
         let is_leased = job.lease().is_some();
         let attempt = job.attempts.last().filter(|_| was_leased || is_leased);
@@ -148,7 +148,7 @@ impl Transition {
                 number: attempt.number,
                 token: attempt.token,
                 worker: attempt.worker.clone(),
-                end: attempt.ended.as_ref().map(|ended| ended.how),
+                end: attempt.ended.as_ref().map(|ended| ended.end),
                 held_ms: (attempt.ended.as_ref())
                     .map_or(0, |ended| ended.at.0.saturating_sub(attempt.claimed_at.0)),
             }),
@@ -168,7 +168,7 @@ fn kind_of(before: JobState, after: JobState, attempt: Option<&Attempt>) -> Tran
         _ if before.is_terminal() => TransitionKind::Retried,
         JobState::Scheduled | JobState::Blocked | JobState::Pending => {
             let ended = attempt.and_then(|attempt| attempt.ended.as_ref());
-            match ended.map(|ended| ended.how) {
+            match ended.map(|ended| ended.end) {
                 Some(AttemptEnd::Failed) => TransitionKind::Retrying,
                 Some(AttemptEnd::Released) => TransitionKind::Released,
                 Some(AttemptEnd::Expired) => TransitionKind::LeaseExpired,

@@ -41,13 +41,13 @@ pub enum MergedId {
     Key(QueueName, u128),
 }
 
-/// A merged add, or an add with a key. The state remembers it for [`crate::Limits::memory_ms`], so that a repeat changes nothing.
+/// A merged add, or an add with a key. The state remembers it for [`crate::Limits::operation_retention_ms`], so that a repeat changes nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MergedAdd {
     /// Another add with the same id must have the same hash. Unused with a key.
     pub(crate) content_hash: u64,
     /// The job that the add was merged into, as it was then.
-    pub(crate) answer: AddedJob,
+    pub(crate) reply: AddedJob,
     /// The number of that job.
     pub(crate) number: JobNumber,
     /// The cluster clock at which the state forgets the add.
@@ -159,7 +159,8 @@ impl State {
             let (mode, size) =
                 (modes.get(index as usize).copied().flatten(), job.payload.bytes.len() as u64);
             let found = mode.and_then(|mode| {
-                let stored = || self.job_with_key(job, mode).map(|it| self.job_numbered(it).size());
+                let stored =
+                    || self.job_with_key(job, mode).map(|number| self.job_by_number(number).size());
                 sizes.get(&key).copied().or_else(stored)
             });
             let brings_payload = found.is_none() || mode == Some(OnDuplicate::Replace);
@@ -181,7 +182,7 @@ impl State {
         match mode {
             OnDuplicate::Skip => newest(false).or_else(|| newest(true)),
             OnDuplicate::Replace if self.version >= Version::SEVENTH => {
-                newest(false).filter(|it| Some(*it) > newest(true))
+                newest(false).filter(|number| Some(*number) > newest(true))
             }
             OnDuplicate::Follow | OnDuplicate::Replace => newest(false),
         }
@@ -197,7 +198,7 @@ impl State {
         let hash = chain::hash_of(&key);
         loop {
             let range = (hash, has_started, JobNumber(0))..=(hash, has_started, last);
-            let job = self.job_numbered(self.indexes.uniques.jobs.range(range).next_back()?.2);
+            let job = self.job_by_number(self.indexes.uniques.jobs.range(range).next_back()?.2);
             last = if job.key() != Some(key) {
                 JobNumber(job.number.0.checked_sub(1)?)
             } else if let Some(purge) = self.purge_over(&job) {
@@ -231,7 +232,7 @@ impl State {
             self.apply_change(
                 into,
                 &change,
-                self.job_numbered(into).marks().clone(),
+                self.job_by_number(into).marks().clone(),
                 changes,
                 |job| {
                     job.add_edit(edit);
@@ -245,9 +246,9 @@ impl State {
         if has_marks {
             self.keep_later_deadline(into, &new);
         }
-        let reply = self.job_numbered(into).as_added(CallEffect::Duplicate);
-        let until = self.clock.after(self.limits.memory_ms);
-        let merged = MergedAdd { content_hash, answer: reply.clone(), number: into, until };
+        let reply = self.job_by_number(into).as_added(CallEffect::Duplicate);
+        let until = self.clock.after(self.limits.operation_retention_ms);
+        let merged = MergedAdd { content_hash, reply: reply.clone(), number: into, until };
         self.remember_merged(MergedId::Job(new.id), merged);
         reply
     }
@@ -255,14 +256,18 @@ impl State {
     /// The merged add with this id, as long as the state remembers it.
     #[inline]
     pub(crate) fn merged_add(&self, id: &JobId) -> Option<&MergedAdd> {
-        if self.merged.is_empty() { None } else { self.merged.get(&MergedId::Job(id.clone())) }
+        if self.merged_adds.is_empty() {
+            None
+        } else {
+            self.merged_adds.get(&MergedId::Job(id.clone()))
+        }
     }
 
     /// Remembers a merged add. Returns whether its id is new.
     pub(crate) fn remember_merged(&mut self, id: MergedId, merged: MergedAdd) -> bool {
         self.indexes.uniques.merged.insert((merged.until, id.clone()));
         self.indexes.size += (&id, &merged).weigh();
-        self.merged.insert(id, merged).is_none()
+        self.merged_adds.insert(id, merged).is_none()
     }
 
     /// The time when the first merged add is forgotten.
@@ -277,7 +282,7 @@ impl State {
         else {
             return false;
         };
-        let forgotten = self.merged.remove(&id).expect("the add is remembered");
+        let forgotten = self.merged_adds.remove(&id).expect("the add is remembered");
         self.indexes.size -= (&id, &forgotten).weigh();
         true
     }

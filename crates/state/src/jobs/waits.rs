@@ -13,7 +13,7 @@ use crate::{
 
 impl Job {
     /// Checks that the job may still read a signal or a message. A failed job does after its retry.
-    pub(super) fn check_receptive(&self) -> Result<(), Rejection> {
+    pub(super) fn check_can_receive(&self) -> Result<(), Rejection> {
         if self.state().is_terminal() && self.state() != JobState::Failed {
             return Err(Rejection::WrongState { job: self.id.clone(), state: self.state() });
         }
@@ -46,17 +46,16 @@ impl State {
         workflow: Option<&WorkflowWait>,
         changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
-        let &Wait { ref holding, ref name, timeout_ms, is_sleep, keeps_lease } = wait;
-        let repeated = |status| Ok(CommandReply::Waited { once: CallEffect::Duplicate, status });
-        let known = self.saved_for_repeats(&holding.job).and_then(|it| it.wait(name).cloned());
+        let &Wait { ref lease, ref name, timeout_ms, is_sleep, keeps_lease } = wait;
+        let repeated = |status| Ok(CommandReply::Waited { effect: CallEffect::Duplicate, status });
+        let known = self.saved_for_repeats(&lease.job).and_then(|saved| saved.wait(name).cloned());
         // The caller no longer holds the job, so it must not learn that it may go on.
-        if !keeps_lease && known.as_ref().is_some_and(|known| known.released == Some(holding.token))
-        {
+        if !keeps_lease && known.as_ref().is_some_and(|known| known.released == Some(lease.token)) {
             return repeated(WaitStatus::Waiting);
         }
-        let number = self.leased_job(holding)?;
-        let (job, now) = (self.job_numbered(number), self.promised_clock());
-        let receive = workflow.filter(|it| !it.topics.is_empty());
+        let number = self.leased_job(lease)?;
+        let (job, now) = (self.job_by_number(number), self.promised_clock());
+        let receive = workflow.filter(|wait| !wait.topics.is_empty());
         let set = self.check_set_wait(&job, name, receive.is_some())?;
         if let Some(known) = &known
             && known.status(now) != WaitStatus::Waiting
@@ -107,7 +106,8 @@ impl State {
             let position = saved.enter_wait(name);
             if let Some(call) = receive {
                 saved.convert_signal(name);
-                let has_message = saved.edit_workflow(|it| it.take(call, deadline, now));
+                let has_message =
+                    saved.edit_workflow(|workflow| workflow.take(call, deadline, now));
                 saved.waits[position].signal = has_message.then_some(0);
             }
             let (sequence, wait) = (saved.next_sequence(), &mut saved.waits[position]);
@@ -124,17 +124,17 @@ impl State {
                 wait.sequence = sequence;
             }
             if !wait.is_read && !keeps_lease {
-                wait.released = Some(holding.token);
+                wait.released = Some(lease.token);
                 saved.waiting = stopping.is_none().then_some(position);
             }
         });
         if status == WaitStatus::Waiting && !keeps_lease {
             self.job_mut(number).flag_last_attempt(AttemptFlags::WAITED);
-            let wake_in_ms = workflow.and_then(|it| it.wake_in_ms).unwrap_or(u64::MAX);
+            let wake_in_ms = workflow.and_then(|wait| wait.wake_in_ms).unwrap_or(u64::MAX);
             let left_ms =
                 if stopping.is_some() { stop_poll_ms(now, deadline) } else { deadline.0 - now.0 };
             let delay_ms = wake_in_ms.clamp(1, left_ms);
-            let release = Release { holding: holding.clone(), delay_ms };
+            let release = Release { lease: lease.clone(), delay_ms };
             let release = ReleaseWithDetails { release, reason: None, is_unstarted: false };
             self.release(release, changes)?;
             self.restart_age(number);
@@ -149,9 +149,9 @@ impl State {
             self.read_set(set, status);
         }
         if status != WaitStatus::Waiting && workflow.is_some() {
-            self.note_outcome(number);
+            self.record_outcome(number);
         }
-        Ok(CommandReply::Waited { once: CallEffect::First, status })
+        Ok(CommandReply::Waited { effect: CallEffect::First, status })
     }
 
     fn cancel_unfinished_children(&mut self, set: SetId) {
@@ -194,20 +194,22 @@ impl State {
         if known.is_some_and(|known| known.signal.is_some()) {
             return Err(job.refusal(SavedRefusal::OtherValue));
         }
-        job.check_receptive()?;
+        job.check_can_receive()?;
         if known.is_some_and(|known| known.status(now) == WaitStatus::TimedOut) {
             return Err(job.refusal(SavedRefusal::TimedOut));
         }
         self.check_signal_limits(&job, known.is_none(), &value)?;
         // The awaited signal is always accepted, or an unread one would keep the job waiting until the shortage ends.
         let has_unread = || {
-            job.saved()
-                .is_some_and(|it| it.waits.iter().any(|it| it.signal.is_some() && !it.is_read))
+            job.saved().is_some_and(|saved| {
+                saved.waits.iter().any(|wait| wait.signal.is_some() && !wait.is_read)
+            })
         };
-        if self.is_short && known.is_none() && has_unread() {
+        if self.has_shortage && known.is_none() && has_unread() {
             return Err(job.refusal(SavedRefusal::Shortage));
         }
-        let (number, wakes) = (job.number, job.current_wait().is_some_and(|it| it.name == name));
+        let (number, wakes) =
+            (job.number, job.current_wait().is_some_and(|wait| wait.name == name));
         drop(job);
         self.deliver(number, wakes, changes, |saved| {
             let position = saved.enter_wait(&name);
@@ -230,12 +232,12 @@ impl State {
             store(saved);
             saved.waiting.take_if(|_| wakes);
         });
-        let (job, now) = (self.job_numbered(number), self.promised_clock());
+        let (job, now) = (self.job_by_number(number), self.promised_clock());
         let not_before = job.holds().and_then(|holds| holds.not_before);
         let queue = job.attributes.queue.clone();
         // A dead letter has re-entered its index with another size. It must still go if its queue was deleted.
-        let exists = self.existing(&queue).is_ok();
-        self.indexes.timers.dead_letters.note_queue(&queue, exists);
+        let exists = self.existing_queue(&queue).is_ok();
+        self.indexes.timers.dead_letters.record_queue(&queue, exists);
         if wakes {
             let phase =
                 self.phase_after(Delay::For(not_before.map_or(0, |at| at.0.saturating_sub(now.0))));

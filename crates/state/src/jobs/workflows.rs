@@ -53,28 +53,31 @@ impl Job {
 impl State {
     pub(super) fn save_error(
         &mut self,
-        holding: &LeaseRef,
+        lease: &LeaseRef,
         failure: StepFailure,
         message: Arc<str>,
         changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
         let StepFailure { name, kind, attempt, is_final, retry_in_ms } = failure;
-        let number = self.leased_job(holding)?;
-        let (job, now, at) = (self.job_numbered(number), self.promised_clock(), self.wall);
+        let number = self.leased_job(lease)?;
+        let (job, now, at) = (self.job_by_number(number), self.promised_clock(), self.wall);
         let known = job.workflow().error(&name);
         // A worker that drops a pending retry saves the same attempt again, as final.
-        let is_repeat =
-            |it: &StepError| it.retry_at.is_none() || (attempt, is_final) <= (it.attempt, false);
-        if known.is_some_and(is_repeat) || job.saved().is_some_and(|it| it.step(&name).is_some()) {
-            let retry_in_ms = known.and_then(|it| it.retry_in_ms(now));
-            return Ok(CommandReply::ErrorSaved { once: CallEffect::Duplicate, retry_in_ms });
+        let is_repeat = |error: &StepError| {
+            error.retry_at.is_none() || (attempt, is_final) <= (error.attempt, false)
+        };
+        if known.is_some_and(is_repeat)
+            || job.saved().is_some_and(|saved| saved.step(&name).is_some())
+        {
+            let retry_in_ms = known.and_then(|error| error.retry_in_ms(now));
+            return Ok(CommandReply::ErrorSaved { effect: CallEffect::Duplicate, retry_in_ms });
         }
         job.check_writable()?;
-        let replaced_bytes = known.map_or(0, |it| it.message.len());
+        let replaced_bytes = known.map_or(0, |error| error.message.len());
         self.check_saved_limits(&job, known.is_none(), &message, replaced_bytes)?;
         let backoff = || backoff::wait_ms(&job.attributes.backoff, &job.id, attempt);
         let retry_in_ms = (!is_final).then(|| retry_in_ms.unwrap_or_else(backoff));
-        self.start(holding, changes)?;
+        self.start(lease, changes)?;
         self.rev.0 += 1;
         self.edit_saved(number, |saved| {
             let (sequence, retry_at) = (saved.next_sequence(), retry_in_ms.map(|ms| now.after(ms)));
@@ -89,18 +92,18 @@ impl State {
                 sequence,
             };
             saved.edit_workflow(|workflow| {
-                workflow.errors.retain(|it| it.name != error.name);
+                workflow.errors.retain(|step_error| step_error.name != error.name);
                 push(&mut workflow.errors, error);
             });
         });
         if is_final {
-            self.note_outcome(number);
+            self.record_outcome(number);
         }
-        Ok(CommandReply::ErrorSaved { once: CallEffect::First, retry_in_ms })
+        Ok(CommandReply::ErrorSaved { effect: CallEffect::First, retry_in_ms })
     }
 
     /// A workflow's attempts and age count from its last new outcome.
-    pub(super) fn note_outcome(&mut self, number: JobNumber) {
+    pub(super) fn record_outcome(&mut self, number: JobNumber) {
         let job = self.job_mut(number);
         job.flag_last_attempt(AttemptFlags::ADVANCED);
         (job.attempts_used, job.attempts_lost) = (1, 0);
@@ -113,8 +116,10 @@ impl State {
 
     /// Whether a step's backoff lasted into the current attempt. The release for a short backoff may arrive after its end.
     pub(super) fn had_step_backoff(&self, job: &Job) -> bool {
-        let held_ms =
-            job.attempts.last().map_or(0, |it| self.wall.0.saturating_sub(it.claimed_at.0));
+        let held_ms = job
+            .attempts
+            .last()
+            .map_or(0, |attempt| self.wall.0.saturating_sub(attempt.claimed_at.0));
         job.has_step_backoff_at(ClockMs(self.promised_clock().0.saturating_sub(held_ms)))
     }
 
@@ -131,19 +136,19 @@ impl State {
 
     pub(crate) fn mark_attempt(
         &mut self,
-        holding: &LeaseRef,
+        lease: &LeaseRef,
         mark: &AttemptMark,
         changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
-        let number = self.leased_job(holding)?;
-        self.job_numbered(number).check_writable()?;
-        let reply = self.start(holding, changes)?;
+        let number = self.leased_job(lease)?;
+        self.job_by_number(number).check_writable()?;
+        let reply = self.start(lease, changes)?;
         self.rev.0 += 1;
         let job = self.job_mut(number);
         match mark {
             AttemptMark::Unsaved(true) => job.flag_last_attempt(AttemptFlags::UNSAVED),
             AttemptMark::Unsaved(false) => job.unflag_last_attempt(AttemptFlags::UNSAVED),
-            AttemptMark::Forget(names) => self.mark_unhandled(number, holding.token, names),
+            AttemptMark::Forget(names) => self.mark_unhandled(number, lease.token, names),
         }
         Ok(reply)
     }
@@ -153,7 +158,7 @@ impl State {
         let keeps_starts = self.version >= Version::TENTH;
         let mut names: BTreeSet<_> = names.iter().collect();
         let workflow = self.job_mut(number).saved_mut().and_then(|saved| saved.workflow.as_mut());
-        for error in workflow.into_iter().flat_map(|it| &mut Arc::make_mut(it).errors) {
+        for error in workflow.into_iter().flat_map(|workflow| &mut Arc::make_mut(workflow).errors) {
             if keeps_starts && error.attempt == 0 {
                 continue;
             }
@@ -166,14 +171,14 @@ impl State {
 
     pub(crate) fn restart(
         &mut self,
-        Restart { holding, value }: Restart,
+        Restart { lease, value }: Restart,
         changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
-        let number = match self.judge(&holding, LeaseHolderCall::Release)? {
-            NewOrRepeatedCall::Due(number) => number,
+        let number = match self.check_lease_call(&lease, LeaseHolderCall::Release)? {
+            NewOrRepeatedCall::New(number) => number,
             NewOrRepeatedCall::Repeated(reply) => return Ok(reply),
         };
-        let (job, at) = (self.job_numbered(number), self.wall);
+        let (job, at) = (self.job_by_number(number), self.wall);
         job.check_writable()?;
         if value.len() > SAVED_VALUE_BYTES_MAX {
             return Err(job.refusal(SavedRefusal::OverLimit));
@@ -181,11 +186,12 @@ impl State {
         self.forget_sets(number);
         self.edit_saved(number, |saved| {
             let receives: BTreeSet<_> =
-                saved.workflow().receives.iter().map(|it| &it.name).collect();
-            let read = saved.waits.iter().filter(|it| it.is_read && !receives.contains(&it.name));
+                saved.workflow().receives.iter().map(|receive| &receive.name).collect();
+            let read =
+                saved.waits.iter().filter(|wait| wait.is_read && !receives.contains(&wait.name));
             // A sender that repeats its approval must not approve the next round.
             let keys: Vec<_> =
-                read.filter_map(|it| Some(signal_key(&it.name, it.signal?))).collect();
+                read.filter_map(|wait| Some(signal_key(&wait.name, wait.signal?))).collect();
             saved.edit_workflow(|workflow| {
                 workflow.remember(keys);
                 workflow.errors.clear();
@@ -203,10 +209,9 @@ impl State {
             });
             saved.compact();
         });
-        self.note_outcome(number);
+        self.record_outcome(number);
         self.job_mut(number).unflag_last_attempt(AttemptFlags::UNSAVED);
-        let (release, reason) =
-            (Release { holding, delay_ms: 0 }, Some("the job restarted".into()));
+        let (release, reason) = (Release { lease, delay_ms: 0 }, Some("the job restarted".into()));
         self.release(ReleaseWithDetails { release, reason, is_unstarted: false }, changes)
     }
 }

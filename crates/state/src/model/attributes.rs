@@ -50,7 +50,7 @@ pub struct JobMarks {
 
 impl JobMarks {
     /// The marks as attributes store them.
-    pub(crate) fn kept(self) -> Option<Box<Self>> {
+    pub(crate) fn into_stored(self) -> Option<Box<Self>> {
         (self != Self::default()).then(|| Box::new(self))
     }
 }
@@ -78,11 +78,13 @@ impl State {
             return;
         }
         self.indexes.uniques.follow(&job, job.stage(), None);
-        let marked =
-            SharedAttributes { marks: marks.kept(), ..SharedAttributes::clone(&job.attributes) };
+        let marked = SharedAttributes {
+            marks: marks.into_stored(),
+            ..SharedAttributes::clone(&job.attributes)
+        };
         self.attributes.release(&job.attributes);
         let attributes = self.attributes.share(marked);
-        self.adjust(number, |job| job.attributes = attributes);
+        self.edit_deadline(number, |job| job.attributes = attributes);
         let job = self.jobs.get(number).expect("the job was just marked");
         self.indexes.uniques.follow(&job, None, job.stage());
     }

@@ -10,7 +10,7 @@ pub(crate) fn wait_ms(backoff: &Backoff, job: &JobId, attempt: u32) -> u64 {
     let wait = without_jitter(backoff, attempt);
     let spread = thousandths(wait, backoff.jitter_thousandths.min(1000)).min(wait);
     let earliest = wait - spread;
-    earliest.saturating_add(chain::draw(job, attempt, spread.saturating_mul(2)))
+    earliest.saturating_add(chain::pseudo_random(job, attempt, spread.saturating_mul(2)))
 }
 
 fn without_jitter(backoff: &Backoff, attempt: u32) -> u64 {

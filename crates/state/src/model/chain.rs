@@ -52,7 +52,7 @@ pub(crate) fn claim_hash(claim: &Claim) -> u64 {
 }
 
 /// Returns a pseudo-random number from 0 to `bound`, inclusive, that depends only on the job's id and the attempt.
-pub(crate) fn draw(job: &JobId, attempt: u32, bound: u64) -> u64 {
+pub(crate) fn pseudo_random(job: &JobId, attempt: u32, bound: u64) -> u64 {
     let drawn = xxh3_64_with_seed(job.as_str().as_bytes(), u64::from(attempt));
     bound.checked_add(1).map_or(drawn, |range| drawn % range)
 }
@@ -63,10 +63,12 @@ pub(crate) fn draw(job: &JobId, attempt: u32, bound: u64) -> u64 {
 /// key.
 pub(crate) fn key_of(id: &str, hash: u64) -> u64 {
     // The lowest 5 bits are enough to distinguish the characters of generated ids.
-    let pack = |letters: &[u8]| letters.iter().fold(0, |first, it| first << 5 | u64::from(it & 31));
+    let pack = |characters: &[u8]| {
+        characters.iter().fold(0, |first, byte| first << 5 | u64::from(byte & 31))
+    };
     // With a known length, the compiler needs no loop.
     let first =
-        id.as_bytes().first_chunk::<10>().map_or_else(|| pack(id.as_bytes()), |it| pack(it));
+        id.as_bytes().first_chunk::<10>().map_or_else(|| pack(id.as_bytes()), |bytes| pack(bytes));
     first << 32 | hash & u64::from(u32::MAX)
 }
 
@@ -125,8 +127,8 @@ impl Hasher for PinnedHasher {
     #[inline]
     fn write(&mut self, bytes: &[u8]) {
         match self.buffer.get_mut(self.len..self.len + bytes.len()) {
-            Some(room) => {
-                room.copy_from_slice(bytes);
+            Some(space) => {
+                space.copy_from_slice(bytes);
                 self.len += bytes.len();
             }
             None => self.spill(bytes),

@@ -157,11 +157,11 @@ impl ChildCounts {
     }
 
     /// The children in this final state, or with `None` the unfinished ones.
-    pub fn of(mut self, end: Option<JobState>) -> u32 {
-        *self.of_mut(end)
+    pub fn count_for(mut self, end: Option<JobState>) -> u32 {
+        *self.count_for_mut(end)
     }
 
-    pub(crate) fn of_mut(&mut self, end: Option<JobState>) -> &mut u32 {
+    pub(crate) fn count_for_mut(&mut self, end: Option<JobState>) -> &mut u32 {
         match end {
             Some(JobState::Completed) => &mut self.completed,
             Some(JobState::Failed) => &mut self.failed,
@@ -189,7 +189,7 @@ impl Family {
 
 impl ChildSet {
     pub(crate) fn has_sweep(&self, sweep: Sweep) -> bool {
-        self.sweep.is_some_and(|it| it.0 == sweep)
+        self.sweep.is_some_and(|entry| entry.0 == sweep)
     }
 
     pub(crate) fn is_dropped(&self) -> bool {

@@ -53,22 +53,22 @@ pub enum Command {
     /// Ends all leases of a worker's session.
     WorkerDown(WorkerDown),
     /// Activates this version of the rules, from the next command on. Proposed when all replicas know the version.
-    Switch(Version),
+    SwitchVersion(Version),
     /// A new leader reports the time that was lost before it took over.
-    TakeOver(BeginTerm),
+    BeginTerm(BeginTerm),
     /// Adds jobs, some of them with conditions.
-    AddWith(AddWithConditions),
+    AddWithConditions(AddWithConditions),
     /// A claim by a worker that states its capacity.
-    ClaimWith(Box<ClaimWithCapacity>),
+    ClaimWithCapacity(Box<ClaimWithCapacity>),
     /// The worker has finished the job, and some of the follow-up jobs have conditions.
-    CompleteWith(Box<CompleteWithConditions>),
+    CompleteWithConditions(Box<CompleteWithConditions>),
     /// The leader reports that times of a schedule have come.
-    Fire(Box<FireSchedule>),
+    FireSchedule(Box<FireSchedule>),
     /// Removes finished jobs before the end of their retention. The leader proposes it while a
     /// voter is short of memory.
-    MakeRoom(EvictFinishedJobs),
+    EvictFinishedJobs(EvictFinishedJobs),
     /// A command of a token for some queues.
-    Within(Box<RestrictedCommand>),
+    Restricted(Box<RestrictedCommand>),
     /// Adds jobs, some of them unique.
     AddUnique(Box<AddUnique>),
     /// The worker has finished the job, and some of the follow-up jobs are unique.
@@ -76,13 +76,13 @@ pub enum Command {
     /// The worker pauses the share of its job, before it fails or releases the job.
     PauseShare(PauseShare),
     /// Adds a job to a queue that exists.
-    AddTo(Box<AddToExistingQueue>),
+    AddToExistingQueue(Box<AddToExistingQueue>),
     /// The worker moves the end of its lease.
     SetLease(SetLease),
     /// A worker whose lease has ended cancels the job.
-    CancelLate(CancelByToken),
+    CancelByToken(CancelByToken),
     /// Like [`Command::Release`], with what the worker knows about the attempt.
-    ReleaseWith(Box<ReleaseWithDetails>),
+    ReleaseWithDetails(Box<ReleaseWithDetails>),
     /// The leader reports whether a voter is short of disk or memory. In a shortage, failed attempts take no space.
     SetShortage(bool),
     /// The worker saves a step or a checkpoint.
@@ -92,16 +92,16 @@ pub enum Command {
     /// Sends a signal to a job. Since release 0.8, nodes propose it only to end a sleep.
     Signal(Box<Signal>),
     /// Like [`Command::Signal`], and a repeat may spell its value differently.
-    SignalWith {
+    SignalWithDigest {
         /// The signal.
         signal: Box<Signal>,
         /// A hash that is the same for all spellings of the value.
         digest: u64,
     },
     /// Like [`Command::Wait`], for a workflow.
-    WaitWith(Box<WorkflowWait>),
+    WorkflowWait(Box<WorkflowWait>),
     /// Sends a message to a job.
-    Send(Box<SendMessage>),
+    SendMessage(Box<SendMessage>),
     /// The worker restarts the job with a new checkpoint.
     Restart(Box<Restart>),
     /// The worker starts its attempt if it hasn't, and marks it.
@@ -124,7 +124,7 @@ pub enum Command {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct EvictFinishedJobs {
     /// The most finished jobs and results to remove.
-    pub most: u32,
+    pub max_jobs: u32,
     /// Whether results go, too, once no job is left to remove.
     pub with_results: bool,
 }
@@ -145,7 +145,7 @@ pub struct AddWithConditions {
     /// The conditions of each job. If the list is shorter, the remaining jobs have none.
     pub conditions: Vec<Conditions>,
     /// The queues that become private if this command creates them.
-    pub private: BTreeSet<QueueName>,
+    pub private_queues: BTreeSet<QueueName>,
 }
 
 /// Jobs to add, unless they wait already.
@@ -164,7 +164,7 @@ pub struct AddToExistingQueue {
     pub job: NewJob,
     /// The job's conditions.
     pub conditions: Conditions,
-    /// For [`crate::Limits::memory_ms`], further adds to the queue with this key add nothing, whatever their jobs are.
+    /// For [`crate::Limits::operation_retention_ms`], further adds to the queue with this key add nothing, whatever their jobs are.
     pub key: Option<u128>,
 }
 
@@ -204,7 +204,7 @@ impl RankedClaim {
         if self.with.capacity.is_empty() {
             Command::Claim(self.with.claim)
         } else {
-            Command::ClaimWith(Box::new(self.with))
+            Command::ClaimWithCapacity(Box::new(self.with))
         }
     }
 }
@@ -377,7 +377,7 @@ pub struct Heartbeat {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct HeartbeatItem {
     /// The job and its token.
-    pub holding: LeaseRef,
+    pub lease: LeaseRef,
     /// The new length of the lease from now, ms; `None`: the length that was granted. A heartbeat never shortens a
     /// lease.
     pub lease_ms: Option<u64>,
@@ -389,18 +389,18 @@ pub struct HeartbeatItem {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Complete {
     /// The job and its token.
-    pub holding: LeaseRef,
+    pub lease: LeaseRef,
     /// The result as JSON, returned unchanged.
     pub result: Option<Bytes>,
     /// Follow-up jobs to add in the same step. If one of them is invalid, the whole call is rejected.
-    pub then: Vec<NewJob>,
+    pub follow_ups: Vec<NewJob>,
 }
 
 /// A failed attempt.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Fail {
     /// The job and its token.
-    pub holding: LeaseRef,
+    pub lease: LeaseRef,
     /// The error message.
     pub error: Option<Arc<str>>,
     /// Whether and when to try again.
@@ -428,7 +428,7 @@ pub enum Retry {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Release {
     /// The job and its token.
-    pub holding: LeaseRef,
+    pub lease: LeaseRef,
     /// The wait before another worker may get the job, ms; 0: none.
     pub delay_ms: u64,
 }
@@ -447,14 +447,14 @@ pub struct ReleaseWithDetails {
 
 impl ReleaseWithDetails {
     /// The release of a job that no worker got.
-    pub fn undelivered(holding: LeaseRef, delay_ms: u64) -> Self {
-        Self { release: Release { holding, delay_ms }, reason: None, is_unstarted: true }
+    pub fn undelivered(lease: LeaseRef, delay_ms: u64) -> Self {
+        Self { release: Release { lease, delay_ms }, reason: None, is_unstarted: true }
     }
 
     /// The shortest command that has its details.
     pub fn command(self) -> Command {
         if self.is_unstarted || self.reason.is_some() {
-            Command::ReleaseWith(Box::new(self))
+            Command::ReleaseWithDetails(Box::new(self))
         } else {
             Command::Release(self.release)
         }
@@ -465,7 +465,7 @@ impl ReleaseWithDetails {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct PauseShare {
     /// The job and its token.
-    pub holding: LeaseRef,
+    pub lease: LeaseRef,
     /// How long no job of the share or queue starts, ms: 1 to [`crate::PAUSE_MS_MAX`].
     pub ms: u64,
 }
@@ -474,7 +474,7 @@ pub struct PauseShare {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct SetLease {
     /// The job and its token.
-    pub holding: LeaseRef,
+    pub lease: LeaseRef,
     /// The lease ends this long from now, ms. With 0 it expires at once, and the attempt counts.
     pub lease_ms: u64,
 }
@@ -483,7 +483,7 @@ pub struct SetLease {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct CancelByToken {
     /// The job and the token.
-    pub holding: LeaseRef,
+    pub lease: LeaseRef,
     /// The queue.
     pub queue: QueueName,
 }
@@ -526,7 +526,7 @@ pub struct BeginTerm {
 }
 
 /// An action that has no job token or worker to make it safe to retry. Its request id does that, for
-/// [`crate::Limits::memory_ms`].
+/// [`crate::Limits::operation_retention_ms`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Operation {
     /// Identifies the operation: a repeat with the same id changes nothing and gets the first reply again. The
@@ -568,7 +568,7 @@ pub enum Action {
     /// Discards failed jobs of a queue, in add order.
     DiscardJobs(DiscardJobs),
     /// Sets how many dead letters are kept after their retention.
-    BoundDeadLetters(SetDeadLetterLimits),
+    SetDeadLetterLimits(SetDeadLetterLimits),
     /// Sets the limits of a queue like [`Action::SetQueue`], and also which workers get its jobs.
     PlaceQueue {
         /// The limits to change.
@@ -579,7 +579,7 @@ pub enum Action {
     /// Changes a job that no worker holds.
     ChangeJob(Box<ChangeJob>),
     /// Applies one action to many jobs.
-    OnJobs(Box<BulkCommand>),
+    Bulk(Box<BulkCommand>),
     /// Creates or replaces a schedule.
     SetSchedule(Box<SetSchedule>),
     /// Pauses or resumes a schedule.
@@ -612,7 +612,7 @@ pub enum Action {
     /// Adds records to the audit.
     Audit(Vec<AuditRecord>),
     /// Notes that an access token was used.
-    NoteTokenUse {
+    RecordTokenUse {
         /// The hash of the token's secret. Its name may belong to another token by now.
         secret: SecretHash,
         /// Whether the token was sent unencrypted, although it is meant for TLS.
@@ -746,7 +746,7 @@ pub struct JobChange {
 pub struct BulkCommand {
     /// The request as text. A repeat with the same request id is recognized by this text, because it may have found
     /// other jobs.
-    pub asked: Arc<str>,
+    pub filter_text: Arc<str>,
     /// The numbers of the jobs, in add order, at most 1000.
     pub jobs: Vec<JobNumber>,
     /// The action skips jobs that are no longer in one of these states; if empty, it accepts all states.
@@ -782,7 +782,7 @@ pub struct SetSchedule {
     /// The schedule's name.
     pub schedule: ScheduleName,
     /// The times at which it adds jobs.
-    pub times: Recurrence,
+    pub recurrence: Recurrence,
     /// The template for its jobs. Each job gets an id that contains its scheduled time.
     pub job: NewJob,
     /// The conditions of its jobs.

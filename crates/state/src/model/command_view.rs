@@ -20,12 +20,12 @@ pub struct NewJobs<'a> {
 }
 
 impl<'a> NewJobs<'a> {
-    pub(crate) fn of(jobs: &'a [NewJob], conditions: &'a [Conditions]) -> Self {
+    pub(crate) fn new(jobs: &'a [NewJob], conditions: &'a [Conditions]) -> Self {
         Self { jobs, conditions, modes: None }
     }
 
-    fn of_add(add: &'a AddWithConditions) -> Self {
-        Self::of(&add.jobs, &add.conditions)
+    fn from_add(add: &'a AddWithConditions) -> Self {
+        Self::new(&add.jobs, &add.conditions)
     }
 }
 
@@ -34,10 +34,14 @@ impl Command {
     #[inline]
     pub fn added(&self) -> Option<NewJobs<'_>> {
         Some(match self.inner() {
-            Self::Add(add) => NewJobs::of(&add.jobs, &[]),
-            Self::AddWith(add) => NewJobs::of_add(add),
-            Self::AddUnique(it) => NewJobs { modes: Some(&it.modes), ..NewJobs::of_add(&it.add) },
-            Self::AddTo(it) => NewJobs::of(from_ref(&it.job), from_ref(&it.conditions)),
+            Self::Add(add) => NewJobs::new(&add.jobs, &[]),
+            Self::AddWithConditions(add) => NewJobs::from_add(add),
+            Self::AddUnique(add) => {
+                NewJobs { modes: Some(&add.modes), ..NewJobs::from_add(&add.add) }
+            }
+            Self::AddToExistingQueue(add) => {
+                NewJobs::new(from_ref(&add.job), from_ref(&add.conditions))
+            }
             _ => return None,
         })
     }
@@ -46,13 +50,15 @@ impl Command {
     #[inline]
     pub fn new_jobs(&self) -> NewJobs<'_> {
         match self.inner() {
-            Self::Complete(it) => NewJobs::of(&it.then, &[]),
-            Self::CompleteWith(it) => NewJobs::of(&it.complete.then, &it.conditions),
-            Self::CompleteUnique(it) => NewJobs {
-                modes: Some(&it.modes),
-                ..NewJobs::of(&it.with.complete.then, &it.with.conditions)
+            Self::Complete(complete) => NewJobs::new(&complete.follow_ups, &[]),
+            Self::CompleteWithConditions(complete) => {
+                NewJobs::new(&complete.complete.follow_ups, &complete.conditions)
+            }
+            Self::CompleteUnique(complete) => NewJobs {
+                modes: Some(&complete.modes),
+                ..NewJobs::new(&complete.with.complete.follow_ups, &complete.with.conditions)
             },
-            Self::AddChildren(page) => NewJobs::of_add(&page.add),
+            Self::AddChildren(page) => NewJobs::from_add(&page.add),
             _ => self.added().unwrap_or_default(),
         }
     }
@@ -62,7 +68,7 @@ impl Command {
     pub fn claim(&self) -> Option<&Claim> {
         match self.inner() {
             Self::Claim(claim) => Some(claim),
-            Self::ClaimWith(with) => Some(&with.claim),
+            Self::ClaimWithCapacity(with) => Some(&with.claim),
             _ => None,
         }
     }
@@ -71,7 +77,7 @@ impl Command {
     pub fn completion(&self) -> Option<&Complete> {
         match self.inner() {
             Self::Complete(complete) => Some(complete),
-            Self::CompleteWith(with) => Some(&with.complete),
+            Self::CompleteWithConditions(with) => Some(&with.complete),
             Self::CompleteUnique(unique) => Some(&unique.with.complete),
             _ => None,
         }
@@ -90,32 +96,33 @@ impl Command {
     pub fn job_to_end(&self) -> Option<&JobId> {
         match self.inner() {
             Self::Cancel(cancel) => Some(&cancel.job),
-            Self::CancelLate(cancel) => Some(&cancel.holding.job),
-            Self::Proceed(proceed) => Some(&proceed.holding.job),
-            Self::Fail(fail) => Some(&fail.holding.job),
-            Self::Release(release) => Some(&release.holding.job),
-            Self::ReleaseWith(with) => Some(&with.release.holding.job),
-            _ => self.completion().map(|complete| &complete.holding.job),
+            Self::CancelByToken(cancel) => Some(&cancel.lease.job),
+            Self::Proceed(proceed) => Some(&proceed.lease.job),
+            Self::Fail(fail) => Some(&fail.lease.job),
+            Self::Release(release) => Some(&release.lease.job),
+            Self::ReleaseWithDetails(with) => Some(&with.release.lease.job),
+            _ => self.completion().map(|complete| &complete.lease.job),
         }
     }
 
     /// The leases that the caller claims to hold. Some of a heartbeat's may already be lost.
-    pub fn holdings(&self) -> impl Iterator<Item = &LeaseRef> {
-        let beats = if let Self::Heartbeat(it) = self.inner() { &it.items[..] } else { &[] };
+    pub fn leases(&self) -> impl Iterator<Item = &LeaseRef> {
+        let beats =
+            if let Self::Heartbeat(heartbeat) = self.inner() { &heartbeat.items[..] } else { &[] };
         let one = match self.inner() {
-            Self::Start(holding) | Self::MarkAttempt(holding, _) => Some(holding),
-            Self::PauseShare(it) | Self::PauseQueue(it) => Some(&it.holding),
-            Self::SetLease(it) => Some(&it.holding),
-            Self::Save(it) => Some(&it.holding),
-            Self::Wait(it) => Some(&it.holding),
-            Self::WaitWith(it) => Some(&it.wait.holding),
-            Self::Proceed(it) => Some(&it.holding),
-            Self::Restart(it) => Some(&it.holding),
-            Self::Fail(it) => Some(&it.holding),
-            Self::Release(it) => Some(&it.holding),
-            Self::ReleaseWith(it) => Some(&it.release.holding),
-            _ => self.completion().map(|it| &it.holding),
+            Self::Start(lease) | Self::MarkAttempt(lease, _) => Some(lease),
+            Self::PauseShare(pause) | Self::PauseQueue(pause) => Some(&pause.lease),
+            Self::SetLease(set_lease) => Some(&set_lease.lease),
+            Self::Save(save) => Some(&save.lease),
+            Self::Wait(wait) => Some(&wait.lease),
+            Self::WorkflowWait(wait) => Some(&wait.wait.lease),
+            Self::Proceed(proceed) => Some(&proceed.lease),
+            Self::Restart(restart) => Some(&restart.lease),
+            Self::Fail(fail) => Some(&fail.lease),
+            Self::Release(release) => Some(&release.lease),
+            Self::ReleaseWithDetails(release) => Some(&release.release.lease),
+            _ => self.completion().map(|complete| &complete.lease),
         };
-        one.into_iter().chain(beats.iter().map(|beat| &beat.holding))
+        one.into_iter().chain(beats.iter().map(|item| &item.lease))
     }
 }

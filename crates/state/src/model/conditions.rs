@@ -93,7 +93,7 @@ impl Conditions {
     }
 
     /// Returns the name of a field that is out of range and the allowed range.
-    pub(crate) fn fault(&self, job: &NewJob) -> Option<(&'static str, String)> {
+    pub(crate) fn invalid_field(&self, job: &NewJob) -> Option<(&'static str, String)> {
         let dependencies = || job.depends_on.iter().collect::<BTreeSet<&JobId>>().len();
         if self.needs.len() > TAGS_MAX {
             return Some(("needs", format!("must be at most {TAGS_MAX}")));
@@ -153,7 +153,7 @@ impl FreeCapacity<'_> {
 impl DependencyStatus {
     /// Returns the status of a job: `met` dependencies have completed, `left` haven't ended, and `least` must
     /// complete.
-    pub(crate) fn of(met: u32, left: usize, least: u32, on_failure: OnDependencyFailure) -> Self {
+    pub(crate) fn new(met: u32, left: usize, least: u32, on_failure: OnDependencyFailure) -> Self {
         let possible = met as usize + left;
         if met >= least {
             Self::Met
@@ -172,25 +172,25 @@ impl DependencyStatus {
 impl Job {
     /// The job's requirements for its worker, if it has any.
     pub(crate) fn needs(&self) -> Option<&Arc<Needs>> {
-        self.conditional().map(|it| &it.needs).filter(|needs| !needs.is_empty())
+        self.conditions().map(|conditions| &conditions.needs).filter(|needs| !needs.is_empty())
     }
 
     /// The job's share, if it has one.
     pub(crate) fn share(&self) -> Option<&ShareName> {
-        self.conditional()?.share.as_ref()
+        self.conditions()?.share.as_ref()
     }
 
-    pub(crate) fn conditional(&self) -> Option<&ConditionState> {
-        self.extras.as_ref()?.conditional.as_deref()
+    pub(crate) fn conditions(&self) -> Option<&ConditionState> {
+        self.optional_fields.as_ref()?.conditions.as_deref()
     }
 
-    pub(crate) fn conditional_mut(&mut self) -> Option<&mut ConditionState> {
-        self.extras.as_mut()?.conditional.as_deref_mut()
+    pub(crate) fn conditions_mut(&mut self) -> Option<&mut ConditionState> {
+        self.optional_fields.as_mut()?.conditions.as_deref_mut()
     }
 
     /// Returns `depends_min` and the number of completed dependencies, if `depends_min` is set.
-    pub(crate) fn some_of_dependencies(&self) -> Option<(u32, u32)> {
-        let conditional = self.conditional()?;
+    pub(crate) fn depends_min_progress(&self) -> Option<(u32, u32)> {
+        let conditional = self.conditions()?;
         conditional.depends_min.map(|least| (least, conditional.met))
     }
 }
@@ -204,7 +204,7 @@ pub(crate) struct DistinctNeeds {
 }
 
 impl DistinctNeeds {
-    /// The sum of [`DistinctNeeds::of`] over all queues.
+    /// The sum of [`DistinctNeeds::get`] over all queues.
     pub(crate) fn len(&self) -> usize {
         self.len
     }
@@ -249,7 +249,7 @@ impl DistinctNeeds {
     }
 
     /// Returns the number of different needs in a queue.
-    pub(crate) fn of(&self, queue: &QueueName) -> usize {
+    pub(crate) fn get(&self, queue: &QueueName) -> usize {
         self.by_queue.get(queue).map_or(0, BTreeMap::len)
     }
 }
@@ -264,7 +264,7 @@ impl WorkerLoads {
         self.0.len()
     }
 
-    pub(crate) fn of(&self, worker: &WorkerId) -> Option<&BTreeMap<Arc<str>, u64>> {
+    pub(crate) fn get(&self, worker: &WorkerId) -> Option<&BTreeMap<Arc<str>, u64>> {
         self.0.get(worker)
     }
 

@@ -43,7 +43,7 @@ pub struct Job {
     /// Up to [`ATTEMPTS_KEPT`] attempts, oldest first. Never empty again after the first attempt.
     pub(crate) attempts: ThinVec<Attempt>,
     /// `None` for most waiting jobs.
-    pub(crate) extras: Option<Box<OptionalFields>>,
+    pub(crate) optional_fields: Option<Box<OptionalFields>>,
 }
 
 /// Attributes that most waiting jobs don't have. They are stored separately to save memory, because there may be
@@ -56,10 +56,10 @@ pub(crate) struct OptionalFields {
     /// The job's group and dependencies.
     pub(crate) relations: Option<Box<JobRelations>>,
     /// The reports of the job's workers.
-    pub(crate) report: Option<Box<WorkerOutput>>,
+    pub(crate) output: Option<Box<WorkerOutput>>,
     /// A snapshot stores the conditions next to the job.
     #[serde(skip)]
-    pub(crate) conditional: Option<Box<ConditionState>>,
+    pub(crate) conditions: Option<Box<ConditionState>>,
     /// The last changes of the job's attributes. A snapshot stores them after the job.
     #[serde(skip)]
     pub(crate) edits: ThinVec<Edit>,
@@ -105,7 +105,7 @@ pub(crate) struct JobRelations {
 
 impl JobRelations {
     pub(crate) fn wait_for(&mut self, unmet: BTreeSet<JobId>) {
-        self.unmet = descending::of(unmet);
+        self.unmet = descending::from_set(unmet);
     }
 }
 
@@ -115,7 +115,7 @@ mod descending {
 
     use super::{BTreeSet, Deserialize, JobId, ThinVec};
 
-    pub(super) fn of(set: BTreeSet<JobId>) -> ThinVec<JobId> {
+    pub(super) fn from_set(set: BTreeSet<JobId>) -> ThinVec<JobId> {
         let mut ids = ThinVec::with_capacity(set.len());
         ids.extend(set.into_iter().rev());
         ids
@@ -128,7 +128,7 @@ mod descending {
     pub(super) fn deserialize<'de, D: Deserializer<'de>>(
         source: D,
     ) -> Result<ThinVec<JobId>, D::Error> {
-        BTreeSet::deserialize(source).map(of)
+        BTreeSet::deserialize(source).map(from_set)
     }
 }
 
@@ -149,7 +149,7 @@ pub(crate) enum WakeTime {
 /// The end of a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct JobEnd {
-    pub(crate) how: EndState,
+    pub(crate) end_state: EndState,
     pub(crate) at: WallMs,
     /// The end of the job's default retention. The bit [`PAST_RETENTION`] marks a dead letter that stays after
     /// that time.
@@ -182,7 +182,7 @@ pub(crate) struct Attempt {
     /// The request id of the claim that was granted the job.
     pub(crate) request_id: RequestId,
     /// The hash of that claim's arguments.
-    pub(crate) arguments: u64,
+    pub(crate) claim_hash: u64,
     pub(crate) claimed_at: WallMs,
     pub(crate) flags: AttemptFlags,
     pub(crate) ended: Option<AttemptOutcome>,
@@ -220,7 +220,7 @@ impl Attempt {
 /// How an attempt ended. A repeat of the call that ended it gets its reply from this data.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct AttemptOutcome {
-    pub(crate) how: AttemptEnd,
+    pub(crate) end: AttemptEnd,
     pub(crate) at: WallMs,
     /// The worker's error message, or the reason for a release.
     pub(crate) error: Option<Arc<str>>,
@@ -237,7 +237,7 @@ pub(crate) struct WorkerOutput {
     pub(crate) result: Option<Bytes>,
     /// The replies of `complete` about follow-up jobs, by token. There may be several, because a retried job can
     /// complete again.
-    pub(crate) then: BTreeMap<Token, Vec<AddedJob>>,
+    pub(crate) follow_ups: BTreeMap<Token, Vec<AddedJob>>,
     /// The reason why the job failed without an attempt, for example because of a dependency.
     pub(crate) failure: Option<Arc<str>>,
     /// A snapshot stores them after the job.
@@ -294,7 +294,7 @@ impl Job {
     }
 
     pub(crate) fn tags(&self) -> Option<&Tags> {
-        self.extras.as_ref()?.tags.as_ref()
+        self.optional_fields.as_ref()?.tags.as_ref()
     }
 
     pub(crate) fn tags_as_map(&self) -> BTreeMap<String, String> {
@@ -302,39 +302,39 @@ impl Job {
     }
 
     pub(crate) fn set_tags(&mut self, tags: &BTreeMap<String, String>) {
-        self.extras.get_or_insert_default().tags = Tags::of(tags);
+        self.optional_fields.get_or_insert_default().tags = Tags::new(tags);
     }
 
     pub(crate) fn expires_at(&self) -> Option<ClockMs> {
-        self.extras.as_ref()?.expires_at
+        self.optional_fields.as_ref()?.expires_at
     }
 
     pub(crate) fn relations(&self) -> Option<&JobRelations> {
-        self.extras.as_ref()?.relations.as_deref()
+        self.optional_fields.as_ref()?.relations.as_deref()
     }
 
     pub(crate) fn relations_mut(&mut self) -> Option<&mut JobRelations> {
-        self.extras.as_mut()?.relations.as_deref_mut()
+        self.optional_fields.as_mut()?.relations.as_deref_mut()
     }
 
-    pub(crate) fn report(&self) -> Option<&WorkerOutput> {
-        self.extras.as_ref()?.report.as_deref()
+    pub(crate) fn output(&self) -> Option<&WorkerOutput> {
+        self.optional_fields.as_ref()?.output.as_deref()
     }
 
-    pub(crate) fn report_mut(&mut self) -> &mut WorkerOutput {
-        self.extras.get_or_insert_default().report.get_or_insert_default()
+    pub(crate) fn output_mut(&mut self) -> &mut WorkerOutput {
+        self.optional_fields.get_or_insert_default().output.get_or_insert_default()
     }
 
     pub(crate) fn holds(&self) -> Option<&JobHolds> {
-        self.report()?.holds.as_deref()
+        self.output()?.holds.as_deref()
     }
 
     pub(crate) fn edit_holds(&mut self, edit: impl FnOnce(&mut JobHolds)) {
-        let report = self.extras.as_mut().and_then(|extras| extras.report.as_mut());
+        let report = self.optional_fields.as_mut().and_then(|extras| extras.output.as_mut());
         let mut holds = report.and_then(|report| report.holds.take()).unwrap_or_default();
         edit(&mut holds);
         if *holds != JobHolds::default() {
-            self.report_mut().holds = Some(holds);
+            self.output_mut().holds = Some(holds);
         }
     }
 
@@ -353,7 +353,7 @@ impl Job {
     }
 
     /// Removes one dependency from those that the job waits for.
-    pub(crate) fn meet(&mut self, dependency: &JobId) {
+    pub(crate) fn remove_unmet_dependency(&mut self, dependency: &JobId) {
         if let Some(relations) = self.relations_mut()
             && let Ok(index) = relations.unmet.binary_search_by(|unmet| dependency.cmp(unmet))
         {
@@ -362,7 +362,7 @@ impl Job {
     }
 
     /// Removes all dependencies that the job waits for.
-    pub(crate) fn meet_all(&mut self) {
+    pub(crate) fn clear_unmet_dependencies(&mut self) {
         if let Some(relations) = self.relations_mut() {
             relations.unmet = ThinVec::new();
         }
@@ -395,11 +395,11 @@ impl Job {
     }
 
     pub(crate) fn waiting_since(&self) -> Option<WallMs> {
-        self.extras.as_ref().map(|extras| extras.waiting_since).filter(|since| since.0 > 0)
+        self.optional_fields.as_ref().map(|extras| extras.waiting_since).filter(|since| since.0 > 0)
     }
 
     pub(crate) fn set_waiting_since(&mut self, since: WallMs) {
-        self.extras.get_or_insert_default().waiting_since = since;
+        self.optional_fields.get_or_insert_default().waiting_since = since;
     }
 
     /// After a change from the phase `before`: records when the job began to wait, unless another of its times says so.
@@ -455,10 +455,14 @@ impl Job {
     /// The position of the attempt to forget in a full history. Old releases and waits go first, so that they don't push out errors.
     #[cold]
     fn attempt_to_forget(&self, version: Version) -> usize {
-        let is_release =
-            |it: &Attempt| it.ended.as_ref().is_some_and(|it| it.how == AttemptEnd::Released);
+        let is_release = |attempt: &Attempt| {
+            attempt
+                .ended
+                .as_ref()
+                .is_some_and(|attempt_outcome| attempt_outcome.end == AttemptEnd::Released)
+        };
         let release = self.attempts[..ATTEMPTS_KEPT - RECENT_ATTEMPTS].iter().position(is_release);
-        let wait = || self.attempts.iter().position(|it| it.has(AttemptFlags::WAITED));
+        let wait = || self.attempts.iter().position(|attempt| attempt.has(AttemptFlags::WAITED));
         release.or_else(wait).filter(|_| version >= Version::SEVENTH).unwrap_or(0)
     }
 
@@ -468,9 +472,9 @@ impl Job {
             (self.attempts.len() >= ATTEMPTS_KEPT).then(|| self.attempt_to_forget(version));
         let forgotten = position.map(|position| self.attempts.remove(position));
         if let Some(forgotten) = &forgotten
-            && self.report().is_some()
+            && self.output().is_some()
         {
-            self.report_mut().then.remove(&forgotten.token);
+            self.output_mut().follow_ups.remove(&forgotten.token);
         }
         // Most jobs have only one attempt, and `push` would reserve memory for four.
         self.attempts.reserve_exact(1);
@@ -510,7 +514,7 @@ impl Job {
         if matches!(self.phase, Phase::Pending) {
             self.phase = Phase::PendingSince(now);
         } else if let Some(run_at) = before.run_at().filter(|run_at| *run_at > now) {
-            let retry_at = self.attempts.last().and_then(|it| it.ended.as_ref()?.run_at);
+            let retry_at = self.attempts.last().and_then(|attempt| attempt.ended.as_ref()?.run_at);
             let is_backoff =
                 self.attempts_used > 0 && retry_at == Some(run_at) || self.has_step_to_retry();
             if !is_backoff && self.saved().is_none_or(|saved| saved.waiting.is_none()) {
@@ -529,14 +533,16 @@ impl Job {
         if let Some(saved) = self.saved_mut() {
             (saved.free_attempts, saved.waiting) = (0, None);
             if saved.workflow().errors.iter().any(|error| !error.outlasts_retry(last)) {
-                saved.edit_workflow(|it| it.forget_errors(last, version));
+                saved.edit_workflow(|workflow| workflow.forget_errors(last, version));
             }
         }
         let saved = self.saved().filter(|saved| !saved.is_empty()).cloned();
-        let Some(extras) = &mut self.extras else { return };
+        let Some(extras) = &mut self.optional_fields else { return };
         extras.expires_at = None;
-        let then = extras.report.take().map(|report| report.then).filter(|then| !then.is_empty());
-        extras.report = then.map(|then| Box::new(WorkerOutput { then, ..WorkerOutput::default() }));
+        let then =
+            extras.output.take().map(|report| report.follow_ups).filter(|then| !then.is_empty());
+        extras.output =
+            then.map(|follow_ups| Box::new(WorkerOutput { follow_ups, ..WorkerOutput::default() }));
         if saved.is_some() {
             self.edit_holds(|holds| holds.saved = saved);
         }
@@ -545,14 +551,14 @@ impl Job {
 
 impl OptionalFields {
     /// Returns the extras as a job stores them: `None` if all are empty.
-    pub(crate) fn kept(self) -> Option<Box<Self>> {
+    pub(crate) fn into_stored(self) -> Option<Box<Self>> {
         (self != Self::default()).then(|| Box::new(self))
     }
 }
 
 impl ClaimOrderKey {
     /// Returns a share's position in a queue: sorted by the priority of its jobs, then by its turn.
-    pub(crate) fn of_turn(inverse_priority: u8, turn: u64) -> Self {
+    pub(crate) fn from_turn(inverse_priority: u8, turn: u64) -> Self {
         Self(u64::from(inverse_priority) << NUMBER_BITS | turn)
     }
 
@@ -581,7 +587,7 @@ impl Phase {
             Self::Pending | Self::PendingSince(_) => JobState::Pending,
             Self::Leased(lease) if lease.is_running => JobState::Running,
             Self::Leased(_) => JobState::Claimed,
-            Self::Ended(ending) => ending.how.state(),
+            Self::Ended(ending) => ending.end_state.state(),
         }
     }
 
@@ -637,7 +643,7 @@ impl JobEnd {
 
     /// Whether the job is a dead letter that stayed after its retention.
     pub(crate) fn is_past_retention(&self) -> bool {
-        self.how == EndState::Failed && self.reap_at.0 & PAST_RETENTION != 0
+        self.end_state == EndState::Failed && self.reap_at.0 & PAST_RETENTION != 0
     }
 
     /// Marks the job as a dead letter that stays after its retention.
@@ -668,7 +674,7 @@ impl EndState {
 
 impl AttemptOutcome {
     /// Returns an end without an error or a next attempt.
-    pub(crate) fn plainly(how: AttemptEnd, at: WallMs) -> Self {
-        Self { how, at, error: None, run_at: None }
+    pub(crate) fn without_error(end: AttemptEnd, at: WallMs) -> Self {
+        Self { end, at, error: None, run_at: None }
     }
 }

@@ -62,12 +62,12 @@ pub struct Limits {
     /// keep an apply below 5 ms (`cargo bench --bench purge_stall`); 2,000 took up to 15 ms.
     pub steps_max: u32,
     /// How long the state remembers an operation by its request id, ms.
-    pub memory_ms: u64,
+    pub operation_retention_ms: u64,
     /// The maximum total weight of the remembered operations: each operation counts 1, plus 1 for every job that it put back.
     /// At this weight, further operations are refused.
-    pub memory_max: u64,
+    pub operations_max: u64,
     /// The state forgets a worker after this long without a grant or a heartbeat, ms, unless the worker holds jobs.
-    pub worker_ms: u64,
+    pub worker_retention_ms: u64,
     /// The maximum number of listed workers. Workers beyond it still get jobs.
     pub workers_max: u64,
 }
@@ -79,9 +79,9 @@ impl Default for Limits {
             tombstone_floor_ms: RETENTION_MS_MIN,
             tombstones_max: 5_000_000,
             steps_max: 600,
-            memory_ms: 300_000,
-            memory_max: 1_000_000,
-            worker_ms: 3_600_000,
+            operation_retention_ms: 300_000,
+            operations_max: 1_000_000,
+            worker_retention_ms: 3_600_000,
             workers_max: 100_000,
         }
     }

@@ -33,7 +33,7 @@ pub fn notes_changed_result(progress: &[u8], attempt: u32) -> bool {
 impl Job {
     /// See [`notes_changed_result`].
     pub(crate) fn has_changed_result(&self) -> bool {
-        let progress = self.report().and_then(|report| report.progress.as_ref());
+        let progress = self.output().and_then(|report| report.progress.as_ref());
         let noted = progress.zip(self.attempts.last());
         noted.is_some_and(|(progress, attempt)| notes_changed_result(progress, attempt.number))
     }

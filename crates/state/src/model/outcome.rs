@@ -83,14 +83,14 @@ pub enum CommandReply {
     /// The reply to [`crate::Command::Complete`].
     Completed {
         /// Whether this call or an earlier one completed the job.
-        once: CallEffect,
+        effect: CallEffect,
         /// The jobs of `then`.
-        then: Vec<AddedJob>,
+        follow_ups: Vec<AddedJob>,
     },
     /// The reply to [`crate::Command::Fail`] if the job gets another attempt.
     Retrying {
         /// Whether this call or an earlier one ended the attempt.
-        once: CallEffect,
+        effect: CallEffect,
         /// The start of the next attempt, by the wall clock of the entry that ended this attempt.
         run_at: WallMs,
     },
@@ -98,26 +98,26 @@ pub enum CommandReply {
     Failed(CallEffect),
     /// The reply to [`crate::Command::Release`].
     Released(CallEffect),
-    /// The reply to [`crate::Command::Cancel`] and [`crate::Command::CancelLate`].
+    /// The reply to [`crate::Command::Cancel`] and [`crate::Command::CancelByToken`].
     Cancelled(CallEffect),
     /// The reply to [`crate::Action::RetryJob`] and [`crate::Action::RetryJobs`].
     Retried {
         /// Whether this call or an earlier one put the jobs back.
-        once: CallEffect,
+        effect: CallEffect,
         /// The jobs that were put back, in the order in which they were added. Empty if no job matched.
         jobs: Vec<JobId>,
     },
     /// The reply to [`crate::Action::SetQueue`] and [`crate::Action::PauseQueue`].
     QueueSet {
         /// Whether this call or an earlier one set the queue.
-        once: CallEffect,
+        effect: CallEffect,
         /// Whether the call created the queue.
         is_new: bool,
     },
     /// The reply to [`crate::Action::PurgeQueue`].
     Purged {
         /// Whether this call or an earlier one purged the queue.
-        once: CallEffect,
+        effect: CallEffect,
         /// The number of cancelled jobs.
         count: u64,
     },
@@ -127,23 +127,23 @@ pub enum CommandReply {
     DrainSet(CallEffect),
     /// The reply to [`crate::Command::WorkerDown`]. Also a duplicate if a later session has begun.
     WorkerDown(CallEffect),
-    /// The reply to [`crate::Command::Switch`]. Also a duplicate if the state already follows a later version.
+    /// The reply to [`crate::Command::SwitchVersion`]. Also a duplicate if the state already follows a later version.
     Switched(CallEffect),
-    /// The reply to [`crate::Command::TakeOver`].
-    TakenOver(CallEffect),
+    /// The reply to [`crate::Command::BeginTerm`].
+    TermBegun(CallEffect),
     /// The reply to [`crate::Action::DiscardJob`] and [`crate::Action::DiscardJobs`].
     Discarded {
         /// Whether this call or an earlier one deleted the dead letters.
-        once: CallEffect,
+        effect: CallEffect,
         /// The number of deleted dead letters.
         count: u64,
     },
-    /// The reply to [`crate::Action::BoundDeadLetters`].
-    DeadLettersBound(CallEffect),
-    /// The reply to [`crate::Action::OnJobs`].
-    OnJobs {
+    /// The reply to [`crate::Action::SetDeadLetterLimits`].
+    DeadLetterLimitsSet(CallEffect),
+    /// The reply to [`crate::Action::Bulk`].
+    BulkApplied {
         /// Whether this call or an earlier one changed the jobs.
-        once: CallEffect,
+        effect: CallEffect,
         /// The number of changed jobs. Jobs that had changed since the node found them are left out.
         count: u64,
         /// The job to continue after, if there may be more jobs.
@@ -153,31 +153,31 @@ pub enum CommandReply {
     },
     /// The reply to [`crate::Action::ChangeJob`].
     JobChanged(CallEffect),
-    /// The reply to [`crate::Command::Fire`] and to the actions that set, pause, resume, delete or run a schedule.
-    OnSchedule {
+    /// The reply to [`crate::Command::FireSchedule`] and to the actions that set, pause, resume, delete or run a schedule.
+    ScheduleChanged {
         /// Whether this call or an earlier one did it.
-        once: CallEffect,
+        effect: CallEffect,
         /// Whether the call created the schedule.
         is_new: bool,
         /// The added jobs.
         jobs: Vec<JobId>,
     },
-    /// The reply to [`crate::Command::MakeRoom`] and [`crate::Command::EvictRows`]: the steps that it took; 0 if it removed nothing.
-    RoomMade(u32),
+    /// The reply to [`crate::Command::EvictFinishedJobs`] and [`crate::Command::EvictRows`]: the steps that it took; 0 if it removed nothing.
+    Evicted(u32),
     /// The reply to the actions that create or revoke an access token, or close or open the cluster.
     AccessChanged(CallEffect),
-    /// The reply to [`crate::Action::Audit`] and [`crate::Action::NoteTokenUse`].
+    /// The reply to [`crate::Action::Audit`] and [`crate::Action::RecordTokenUse`].
     Audited(CallEffect),
     /// The reply to [`crate::Command::PauseShare`] and [`crate::Command::PauseQueue`].
     SharePaused,
-    /// The reply to [`crate::Command::AddTo`].
+    /// The reply to [`crate::Command::AddToExistingQueue`].
     AddedTo {
         /// The job; with a key that the state remembers, the job of the first add.
         job: JobId,
         /// The job's number. `None` for a repeat without a key, if the job has left the state.
         number: Option<JobNumber>,
         /// Whether this call or an earlier one added the job.
-        once: CallEffect,
+        effect: CallEffect,
     },
     /// The reply to [`crate::Command::SetLease`].
     LeaseSet,
@@ -186,23 +186,23 @@ pub enum CommandReply {
     /// The reply to [`crate::Command::Save`]. Replies have no values, because an entry's size wouldn't bound them.
     Saved {
         /// Whether this call or an earlier one saved a value.
-        once: CallEffect,
+        effect: CallEffect,
         /// Whether the saved value is that of this call.
         is_same: bool,
     },
     /// The reply to [`crate::Command::Wait`].
     Waited {
         /// Whether this call changed the job.
-        once: CallEffect,
+        effect: CallEffect,
         /// After [`WaitStatus::Waiting`], the caller no longer holds the job, unless it asked to.
         status: WaitStatus,
     },
-    /// The reply to [`crate::Command::Signal`] and [`crate::Command::Send`].
+    /// The reply to [`crate::Command::Signal`] and [`crate::Command::SendMessage`].
     Signalled(CallEffect),
     /// The reply to [`crate::Command::Save`] with a step's error.
     ErrorSaved {
         /// Whether this call changed the job.
-        once: CallEffect,
+        effect: CallEffect,
         /// The time until the step's next attempt, ms. `None` if the step has its outcome.
         retry_in_ms: Option<u64>,
     },
@@ -213,7 +213,7 @@ pub enum CommandReply {
     /// The reply to [`crate::Command::AddChildren`].
     ChildrenAdded {
         /// Whether this call changed the set.
-        once: CallEffect,
+        effect: CallEffect,
         /// The set's total. A replay may have sent another.
         total: u32,
         /// The number of added children: the offset of the next page.
@@ -248,7 +248,7 @@ pub struct AddedJob {
     /// The job's current state.
     pub state: JobState,
     /// Whether this call or an earlier one added the job.
-    pub once: CallEffect,
+    pub effect: CallEffect,
 }
 
 /// One job of a claim's reply.

@@ -47,24 +47,24 @@ pub(crate) struct PackableJob<'job> {
 impl<'job> PackableJob<'job> {
     /// `None` if the packed form can't hold all of the job.
     #[inline]
-    pub(crate) fn of(job: &'job Job) -> Option<Self> {
+    pub(crate) fn from_job(job: &'job Job) -> Option<Self> {
         match job.phase {
-            Phase::Ended(end @ JobEnd { how: EndState::Completed, run_at: WallMs(0), .. }) => {
-                Self::of_completed(job, end)
-            }
+            Phase::Ended(
+                end @ JobEnd { end_state: EndState::Completed, run_at: WallMs(0), .. },
+            ) => Self::from_completed(job, end),
             _ => None,
         }
     }
 
-    fn of_completed(job: &'job Job, end: JobEnd) -> Option<Self> {
+    fn from_completed(job: &'job Job, end: JobEnd) -> Option<Self> {
         let [attempt] = &job.attempts[..] else { return None };
         let is_first = attempt.number == 1 && job.attempts_used == 1 && job.attempts_lost == 0;
-        let outcome = AttemptOutcome::plainly(AttemptEnd::Completed, end.at);
+        let outcome = AttemptOutcome::without_error(AttemptEnd::Completed, end.at);
         if !is_first || attempt.ended.as_ref() != Some(&outcome) {
             return None;
         }
 
-        let (tags, result) = match job.extras.as_deref() {
+        let (tags, result) = match job.optional_fields.as_deref() {
             Some(extras) => tags_and_result(extras)?,
             None => ("", &[][..]),
         };
@@ -80,11 +80,11 @@ impl<'job> PackableJob<'job> {
     fn texts(&self) -> [&'job [u8]; 6] {
         [
             self.job.id.as_str().as_bytes(),
-            self.attempt.worker.whole().as_bytes(),
+            self.attempt.worker.stored_text().as_bytes(),
             self.attempt.request_id.as_str().as_bytes(),
             self.tags.as_bytes(),
             self.result,
-            self.job.payload.here().map_or(&[], |payload| payload),
+            self.job.payload.inline_bytes().map_or(&[], |payload| payload),
         ]
     }
 
@@ -102,7 +102,7 @@ impl<'job> PackableJob<'job> {
 
         put_number(&mut free, job.added_at.0);
         free.put_u64_le(job.content_hash);
-        free.put_u64_le(attempt.arguments);
+        free.put_u64_le(attempt.claim_hash);
         free.put_u8(attempt.flags.0);
         put_number(&mut free, attempt.token.0);
         put_number(&mut free, attempt.claimed_at.0.wrapping_sub(job.added_at.0));
@@ -127,15 +127,15 @@ fn tags_and_result(extras: &OptionalFields) -> Option<(&str, &[u8])> {
         tags,
         expires_at: None,
         relations: None,
-        report,
-        conditional: None,
+        output,
+        conditions: None,
         edits,
         waiting_since: WallMs(0),
     } = extras
     else {
         return None;
     };
-    if !edits.is_empty() || tags.is_none() && report.is_none() {
+    if !edits.is_empty() || tags.is_none() && output.is_none() {
         return None;
     }
 
@@ -144,15 +144,15 @@ fn tags_and_result(extras: &OptionalFields) -> Option<(&str, &[u8])> {
         Some(Tags(text)) => text,
         None => "",
     };
-    match report.as_deref() {
+    match output.as_deref() {
         None => Some((tags, &[])),
         Some(WorkerOutput {
             progress: None,
             result: Some(result),
-            then,
+            follow_ups,
             failure: None,
             holds: None,
-        }) if then.is_empty() && !result.is_empty() => Some((tags, result)),
+        }) if follow_ups.is_empty() && !result.is_empty() => Some((tags, result)),
         Some(_) => None,
     }
 }
@@ -182,13 +182,13 @@ impl PackedJob {
             token: fields.token,
             worker: WorkerId(as_str(fields.worker).into()),
             request_id: RequestId(as_str(fields.request_id).into()),
-            arguments: fields.arguments,
+            claim_hash: fields.claim_hash,
             claimed_at: fields.claimed_at,
             flags: fields.flags,
-            ended: Some(AttemptOutcome::plainly(AttemptEnd::Completed, fields.ended_at)),
+            ended: Some(AttemptOutcome::without_error(AttemptEnd::Completed, fields.ended_at)),
         };
         let end = JobEnd {
-            how: EndState::Completed,
+            end_state: EndState::Completed,
             at: fields.ended_at,
             reap_at: fields.reap_at,
             run_at: WallMs(0),
@@ -208,14 +208,15 @@ impl PackedJob {
             added_at: fields.added_at,
             phase: Phase::Ended(end),
             attempts: thin_vec![attempt],
-            extras: None,
+            optional_fields: None,
         };
 
         if !fields.tags.is_empty() {
-            job.extras.get_or_insert_default().tags = Some(Tags(as_str(fields.tags).into()));
+            job.optional_fields.get_or_insert_default().tags =
+                Some(Tags(as_str(fields.tags).into()));
         }
         if !fields.result.is_empty() {
-            job.report_mut().result = Some(Bytes::copy_from_slice(fields.result));
+            job.output_mut().result = Some(Bytes::copy_from_slice(fields.result));
         }
         job
     }
@@ -226,7 +227,7 @@ impl PackedJob {
 
         let added_at = WallMs(take_number(rest));
         let content_hash = rest.get_u64_le();
-        let arguments = rest.get_u64_le();
+        let claim_hash = rest.get_u64_le();
         let flags = AttemptFlags(rest.get_u8());
         let token = Token(take_number(rest));
         let claimed_at = WallMs(added_at.0.wrapping_add(take_number(rest)));
@@ -237,7 +238,7 @@ impl PackedJob {
             stored_payload,
             added_at,
             content_hash,
-            arguments,
+            claim_hash,
             flags,
             token,
             claimed_at,
@@ -258,7 +259,7 @@ struct PackedFields<'job> {
     stored_payload: Option<StoredPayload>,
     added_at: WallMs,
     content_hash: u64,
-    arguments: u64,
+    claim_hash: u64,
     flags: AttemptFlags,
     token: Token,
     claimed_at: WallMs,

@@ -21,7 +21,7 @@ pub enum OutcomeKind {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Proceed {
     /// The job and its token.
-    pub holding: LeaseRef,
+    pub lease: LeaseRef,
     /// What the run wants to do.
     pub next: NextCall,
     /// `None` once a reply has said that the run is caught up. It stays so, because all later calls are its own.

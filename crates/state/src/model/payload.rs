@@ -96,7 +96,7 @@ impl PayloadBytes {
     }
 
     /// The bytes; `None` if the state's owner has them.
-    pub fn here(&self) -> Option<&Bytes> {
+    pub fn inline_bytes(&self) -> Option<&Bytes> {
         match self {
             Self::Here(bytes) => Some(bytes),
             Self::Stored(_) => None,
@@ -154,7 +154,7 @@ impl Hash for PayloadBytes {
 /// before the job stands for it.
 impl Serialize for PayloadBytes {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        self.here().unwrap_or(&Bytes::new()).serialize(serializer)
+        self.inline_bytes().unwrap_or(&Bytes::new()).serialize(serializer)
     }
 }
 

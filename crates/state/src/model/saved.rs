@@ -27,7 +27,7 @@ pub(crate) const RESTART_SEQUENCE: u64 = 0;
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Save {
     /// The job and its token.
-    pub holding: LeaseRef,
+    pub lease: LeaseRef,
     /// What the value is.
     pub target: SaveTarget,
     /// The value as JSON.
@@ -51,7 +51,7 @@ pub enum SaveTarget {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Wait {
     /// The job and its token.
-    pub holding: LeaseRef,
+    pub lease: LeaseRef,
     /// The signal's name.
     pub name: StepName,
     /// The timeout, ms. Only that of the first call counts.
@@ -293,12 +293,12 @@ impl SavedState {
         let values = || self.steps.iter().chain(&self.signals);
         [
             values()
-                .map(|it| &it.value)
-                .chain(self.checkpoint.iter().map(|it| &it.value))
-                .map(|it| it.len())
+                .map(|value| &value.value)
+                .chain(self.checkpoint.iter().map(|checkpoint| &checkpoint.value))
+                .map(|text| text.len())
                 .sum(),
-            values().map(|it| it.name.as_str().len()).sum(),
-            self.waits.iter().map(|it| it.name.as_str().len()).sum(),
+            values().map(|value| value.name.as_str().len()).sum(),
+            self.waits.iter().map(|wait| wait.name.as_str().len()).sum(),
         ]
     }
 }
@@ -320,7 +320,15 @@ impl Job {
 
     /// Edits what the job has saved, if it has.
     pub(crate) fn saved_mut(&mut self) -> Option<&mut SavedState> {
-        self.extras.as_mut()?.report.as_mut()?.holds.as_mut()?.saved.as_mut().map(Arc::make_mut)
+        self.optional_fields
+            .as_mut()?
+            .output
+            .as_mut()?
+            .holds
+            .as_mut()?
+            .saved
+            .as_mut()
+            .map(Arc::make_mut)
     }
 
     /// The wait for which the job is released now.

@@ -19,7 +19,7 @@ pub struct Tags(pub(super) Arc<str>);
 
 impl Tags {
     /// `None` if there are no tags.
-    pub(crate) fn of(tags: &BTreeMap<String, String>) -> Option<Self> {
+    pub(crate) fn new(tags: &BTreeMap<String, String>) -> Option<Self> {
         (!tags.is_empty()).then(|| Self::packed(tags))
     }
 
@@ -121,7 +121,7 @@ mod tests {
     fn tags_of_any_length_are_read_and_stored_like_a_map() {
         let lengths = [0, 1, 31, 32, 63, 64, 65, 2_048, 4_095, 4_096, 300_000];
         let map: BTreeMap<_, _> = lengths.map(|len| ("@".repeat(len), "é".repeat(len))).into();
-        let tags = Tags::of(&map).unwrap();
+        let tags = Tags::new(&map).unwrap();
         assert_eq!(tags.to_map(), map);
         assert_eq!((tags.get("@"), tags.get(""), tags.get("é")), (Some("é"), Some(""), None));
         let stored = bincode::serialize(&tags).unwrap();
@@ -134,15 +134,15 @@ mod tests {
         let mut random = StdRng::seed_from_u64(1);
         let text = |random: &mut StdRng| -> String {
             let len = [0, 1, 2, 31, 63, 64, 65, 256, 4095, 4096][random.random_range(0..10)];
-            let letter =
+            let character =
                 ['\0', '?', '@', 'a', '\u{7f}', '\u{e4}', '\u{1f600}'][random.random_range(0..7)];
-            std::iter::repeat_n(letter, len).collect()
+            std::iter::repeat_n(character, len).collect()
         };
         for _ in 0..300 {
             let count = random.random_range(1..=16);
             let model: BTreeMap<_, _> =
                 (0..count).map(|_| (text(&mut random), text(&mut random))).collect();
-            let tags = Tags::of(&model).unwrap();
+            let tags = Tags::new(&model).unwrap();
             assert_eq!(tags.to_map(), model);
             assert_eq!(hash_of(&tags), hash_of(&model));
             let name = text(&mut random);

@@ -19,7 +19,7 @@ pub(crate) struct TombstoneNumber(pub(crate) u64);
 pub struct Tombstone {
     pub(crate) id: JobId,
     pub(crate) content_hash: u64,
-    pub(crate) how: EndState,
+    pub(crate) end_state: EndState,
     /// The job's last attempt, if any. The reply of `complete` about the jobs in `then` isn't kept.
     pub(crate) last_attempt: Option<LastAttempt>,
     /// The cluster clock at which the tombstone is removed.
@@ -43,13 +43,13 @@ pub(crate) struct LastAttempt {
 
 impl Tombstone {
     /// Creates the tombstone of a finished job. `None` if the job isn't finished.
-    pub(crate) fn of(job: &Job, until: ClockMs, version: Version) -> Option<Self> {
+    pub(crate) fn new(job: &Job, until: ClockMs, version: Version) -> Option<Self> {
         let Phase::Ended(ending) = job.phase else { return None };
         Some(Self {
             id: job.id.clone(),
             content_hash: job.content_hash,
-            how: ending.how,
-            last_attempt: job.attempts.last().and_then(LastAttempt::of),
+            end_state: ending.end_state,
+            last_attempt: job.attempts.last().and_then(LastAttempt::from_attempt),
             until,
             queue: (version >= Version::SIXTH).then(|| job.attributes.queue.clone()),
             dead_letter_of: job.dead_letter_of().filter(|_| version >= Version::SEVENTH).cloned(),
@@ -57,7 +57,7 @@ impl Tombstone {
     }
 
     pub(crate) fn state(&self) -> JobState {
-        self.how.state()
+        self.end_state.state()
     }
 
     /// The attempt with this token, if it was the last.
@@ -67,11 +67,11 @@ impl Tombstone {
 }
 
 impl LastAttempt {
-    fn of(attempt: &Attempt) -> Option<Self> {
+    fn from_attempt(attempt: &Attempt) -> Option<Self> {
         let ended = attempt.ended.as_ref()?;
         Some(Self {
             token: attempt.token,
-            ended_as: ended.how,
+            ended_as: ended.end,
             has_started: attempt.has(AttemptFlags::STARTED),
             run_at: ended.run_at,
         })

@@ -37,12 +37,12 @@ impl WorkerId {
     }
 
     /// All workers of this name, in a collection that is ordered by workers.
-    pub fn namesakes(&self) -> Range<Self> {
+    pub fn range_with_same_name(&self) -> Range<Self> {
         self.plain()..Self(format!("{self}{AFTER_MARK}").into())
     }
 
     /// The worker of this name whose token has the queues with this hash.
-    pub(crate) fn apart(&self, hash: u64) -> Self {
+    pub(crate) fn with_queue_hash(&self, hash: u64) -> Self {
         Self(format!("{self}{MARK}{hash:0HASH_LEN$x}").into())
     }
 
@@ -56,7 +56,7 @@ impl WorkerId {
     }
 
     /// The text that is stored.
-    pub(crate) fn whole(&self) -> &str {
+    pub(crate) fn stored_text(&self) -> &str {
         &self.0
     }
 
@@ -88,13 +88,13 @@ impl fmt::Display for WorkerId {
 
 impl fmt::Debug for WorkerId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(self.whole(), f)
+        fmt::Debug::fmt(self.stored_text(), f)
     }
 }
 
 impl Serialize for WorkerId {
     fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
-        let text = if out.is_human_readable() { self.as_str() } else { self.whole() };
+        let text = if out.is_human_readable() { self.as_str() } else { self.stored_text() };
         out.serialize_str(text)
     }
 }
@@ -104,7 +104,9 @@ impl<'de> Deserialize<'de> for WorkerId {
         let is_stored = !source.is_human_readable();
         let text = shared_text(source)?;
         let name = match split(&text) {
-            (name, Some(hash)) if is_stored && hash.bytes().all(|it| it.is_ascii_hexdigit()) => {
+            (name, Some(hash))
+                if is_stored && hash.bytes().all(|byte| byte.is_ascii_hexdigit()) =>
+            {
                 name
             }
             _ => &text,
@@ -124,26 +126,27 @@ mod tests {
 
     #[test]
     fn only_the_stored_form_tells_namesakes_apart() {
-        let apart = worker(&"w".repeat(128)).apart(7);
+        let apart = worker(&"w".repeat(128)).with_queue_hash(7);
         let stored = bincode::serialize(&apart).unwrap();
         assert_eq!(bincode::deserialize::<WorkerId>(&stored).unwrap(), apart);
         let json = serde_json::to_string(&apart).unwrap();
         assert_eq!(serde_json::from_str::<WorkerId>(&json).unwrap(), apart.plain());
         assert_ne!(apart, apart.plain());
-        let forged = worker("w").apart(7);
-        assert!(WorkerId::parse(forged.whole()).is_err());
-        assert!(serde_json::from_value::<WorkerId>(forged.whole().into()).is_err());
+        let forged = worker("w").with_queue_hash(7);
+        assert!(WorkerId::parse(forged.stored_text()).is_err());
+        assert!(serde_json::from_value::<WorkerId>(forged.stored_text().into()).is_err());
     }
 
     #[test]
     fn namesakes_lie_together() {
-        let namesakes = worker("w").apart(1).namesakes();
+        let namesakes = worker("w").with_queue_hash(1).range_with_same_name();
         assert!(
-            namesakes.contains(&worker("w")) && namesakes.contains(&worker("w").apart(u64::MAX))
+            namesakes.contains(&worker("w"))
+                && namesakes.contains(&worker("w").with_queue_hash(u64::MAX))
         );
         for other in ["v", "w-", "w.", "w0"] {
             assert!(!namesakes.contains(&worker(other)), "{other}");
-            assert!(!namesakes.contains(&worker(other).apart(0)), "{other}");
+            assert!(!namesakes.contains(&worker(other).with_queue_hash(0)), "{other}");
         }
     }
 }

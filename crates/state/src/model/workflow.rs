@@ -60,7 +60,7 @@ pub struct SendMessage {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Restart {
     /// The job and its token.
-    pub holding: LeaseRef,
+    pub lease: LeaseRef,
     /// The new checkpoint as JSON.
     pub value: Arc<str>,
 }
@@ -236,18 +236,18 @@ impl WorkflowState {
     }
 
     pub(crate) fn counted_bytes(&self) -> WorkflowBytes {
-        let read = || self.receives.iter().filter_map(|it| it.message.as_ref());
-        let names = (self.errors.iter().map(|it| &it.name))
-            .chain(self.receives.iter().map(|it| &it.name))
-            .chain(read().chain(&self.messages).map(|it| &it.topic))
+        let read = || self.receives.iter().filter_map(|receive| receive.message.as_ref());
+        let names = (self.errors.iter().map(|error| &error.name))
+            .chain(self.receives.iter().map(|receive| &receive.name))
+            .chain(read().chain(&self.messages).map(|message| &message.topic))
             .chain(self.awaited.iter().map(|(name, _)| name))
             .chain(self.awaited_topics());
-        let kinds = self.errors.iter().map(|it| it.kind.len());
-        let errors = self.errors.iter().map(|it| it.message.len());
+        let kinds = self.errors.iter().map(|error| error.kind.len());
+        let errors = self.errors.iter().map(|error| error.message.len());
         WorkflowBytes {
-            outcomes: errors.chain(read().map(|it| it.value.len())).sum(),
-            unread: self.messages.iter().map(|it| it.value.len()).sum(),
-            names: names.map(|it| it.as_str().len()).chain(kinds).sum(),
+            outcomes: errors.chain(read().map(|message| message.value.len())).sum(),
+            unread: self.messages.iter().map(|message| message.value.len()).sum(),
+            names: names.map(|name| name.as_str().len()).chain(kinds).sum(),
         }
     }
 }
@@ -266,7 +266,7 @@ impl SavedState {
         shrink(&mut workflow.receives);
         shrink(&mut workflow.messages);
         shrink(&mut workflow.keys);
-        self.workflow.take_if(|it| **it == NO_WORKFLOW);
+        self.workflow.take_if(|workflow| **workflow == NO_WORKFLOW);
         result
     }
 }

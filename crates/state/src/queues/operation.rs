@@ -17,7 +17,7 @@ pub struct OperationRecord {
     /// The hash of the operation's action. Another action with the same request id is a conflict.
     pub(crate) action: u64,
     /// The operation's reply. A repeat gets the same reply, marked as a duplicate.
-    pub(crate) answer: CommandReply,
+    pub(crate) reply: CommandReply,
     /// The cluster clock at which the state forgets the operation.
     pub(crate) until: ClockMs,
 }
@@ -63,14 +63,17 @@ impl OperationExpiries {
 impl State {
     /// Whether the state remembers an operation with this request id.
     pub fn remembers(&self, request_id: &RequestId) -> bool {
-        self.memory.contains_key(request_id)
+        self.recent_operations.contains_key(request_id)
     }
 
     /// The remembered operations whose request ids begin with `prefix`, in the order of these ids: the rest of each id, and the
     /// reply.
-    pub fn answers_under(&self, prefix: &RequestId) -> impl Iterator<Item = (&str, &CommandReply)> {
-        self.memory.range(prefix.clone()..).map_while(|(request_id, known)| {
-            Some((request_id.as_str().strip_prefix(prefix.as_str())?, &known.answer))
+    pub fn operation_replies_under(
+        &self,
+        prefix: &RequestId,
+    ) -> impl Iterator<Item = (&str, &CommandReply)> {
+        self.recent_operations.range(prefix.clone()..).map_while(|(request_id, known)| {
+            Some((request_id.as_str().strip_prefix(prefix.as_str())?, &known.reply))
         })
     }
 
@@ -82,18 +85,18 @@ impl State {
         changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
         let action = self.identity_of(&operation.action);
-        if let Some(known) = self.memory.get(&operation.request_id) {
+        if let Some(known) = self.recent_operations.get(&operation.request_id) {
             // Operations from before the switch to the fifth version are known by the hash of everything.
             let as_before = || chain::hash_of(&operation.action);
             return if known.action == action || known.action == as_before() {
-                Ok(known.answer.repeated())
+                Ok(known.reply.repeated())
             } else {
                 Err(Rejection::RequestIdConflict)
             };
         }
 
-        if let Some(reach) = &self.reach {
-            self.check_within(reach, &operation.action)?;
+        if let Some(restriction) = &self.restriction {
+            self.check_action_restriction(restriction, &operation.action)?;
         }
         if let Some(expected) = precondition {
             self.check_precondition(&operation.action, expected)?;
@@ -101,13 +104,13 @@ impl State {
         self.check_memory(&operation.action)?;
 
         // From here on, the rules must see the jobs of all queues, such as a retried job's dependencies.
-        let reach = self.reach.take();
-        let reply = self.act(&operation.action, reach.as_ref(), changes)?;
+        let restriction = self.restriction.take();
+        let reply = self.apply_action(&operation.action, restriction.as_ref(), changes)?;
         let remembered = OperationRecord {
             request_id: operation.request_id.clone(),
             action,
-            answer: reply.clone(),
-            until: self.clock.after(self.limits.memory_ms),
+            reply: reply.clone(),
+            until: self.clock.after(self.limits.operation_retention_ms),
         };
         self.remember_operation(remembered);
         Ok(reply)
@@ -116,8 +119,8 @@ impl State {
     /// Returns the hash of what the caller asked for. A repeat may come with other jobs or times that the node has found.
     fn identity_of(&self, action: &Action) -> u64 {
         match action {
-            Action::OnJobs(on) => chain::hash_of(&on.asked),
-            Action::EraseArchived(erase) => chain::hash_of(&erase.asked),
+            Action::Bulk(on) => chain::hash_of(&on.filter_text),
+            Action::EraseArchived(erase) => chain::hash_of(&erase.filter_text),
             Action::SetSchedule(set) if self.version >= Version::FIFTH => {
                 let set = SetSchedule { next: None, ..SetSchedule::clone(set) };
                 chain::hash_of(&Action::SetSchedule(Box::new(set)))
@@ -135,15 +138,15 @@ impl State {
         &mut self,
         remembered: OperationRecord,
     ) -> Option<OperationRecord> {
-        self.indexes.memories.enter(&remembered);
+        self.indexes.operation_expiries.enter(&remembered);
         self.indexes.size += remembered.weigh();
-        self.memory.insert(remembered.request_id.clone(), remembered)
+        self.recent_operations.insert(remembered.request_id.clone(), remembered)
     }
 
-    fn act(
+    fn apply_action(
         &mut self,
         action: &Action,
-        reach: Option<&QueueRestriction>,
+        restriction: Option<&QueueRestriction>,
         changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
         match action {
@@ -158,7 +161,7 @@ impl State {
                 self.retry_only(job, names, *dependencies, changes)
             }
             Action::MoveBack { job, by } => self.move_back(job, by.as_ref(), changes),
-            Action::RetryJobs(retry) => self.retry_jobs(retry, reach, changes),
+            Action::RetryJobs(retry) => self.retry_jobs(retry, restriction, changes),
             Action::SetQueue(set) => self.set_queue(&set.clone().into(), None, changes),
             Action::PauseQueue { queue, is_paused } => self.pause_queue(queue, *is_paused, changes),
             Action::CreateProvisionalQueue(queue) => Ok(self.create_provisional_queue(queue)),
@@ -166,22 +169,29 @@ impl State {
             Action::DeleteQueue(queue) => self.delete_queue(queue),
             Action::DrainWorker { worker, is_draining } => self.drain_worker(worker, *is_draining),
             Action::DiscardJob(job) => self.discard_job(job, changes),
-            Action::DiscardJobs(discard) => self.discard_jobs(discard, reach),
-            Action::BoundDeadLetters(bound) => self.bound_dead_letters(bound),
+            Action::DiscardJobs(discard) => self.discard_jobs(discard, restriction),
+            Action::SetDeadLetterLimits(bound) => self.set_dead_letter_limits(bound),
             Action::SetRetention(set) => self.set_retention(*set),
             Action::PlaceQueue { set, placement } => {
                 let configure = ConfigureQueue { placement: *placement, ..set.clone().into() };
                 self.set_queue(&configure, None, changes)
             }
-            Action::ConfigureQueue(it) => self.set_queue(it, None, changes),
-            Action::ConfigureQueueWithPeriod(it, ms) => self.set_queue(it, Some(*ms), changes),
+            Action::ConfigureQueue(configure) => self.set_queue(configure, None, changes),
+            Action::ConfigureQueueWithPeriod(configure, ms) => {
+                self.set_queue(configure, Some(*ms), changes)
+            }
             Action::PauseQueueFor { queue, ms } => self.pause_queue_for(queue, *ms),
-            Action::EraseArchived(erase) => self.erase_archived(erase, reach),
+            Action::EraseArchived(erase) => self.erase_archived(erase, restriction),
             Action::PauseShare { queue, share, ms } => {
                 self.pause_share(&(queue.clone(), share.clone()), *ms, changes)
             }
-            Action::ChangeJob(it) => self.change_job(&it.job, &it.change, it.by.as_ref(), changes),
-            Action::OnJobs(on) => self.on_jobs(on, reach, changes),
+            Action::ChangeJob(change_job) => self.change_job(
+                &change_job.job,
+                &change_job.change,
+                change_job.by.as_ref(),
+                changes,
+            ),
+            Action::Bulk(on) => self.on_jobs(on, restriction, changes),
             Action::SetSchedule(set) => self.set_schedule(set),
             Action::PauseSchedule { schedule, is_paused, next } => {
                 self.pause_schedule(schedule, *is_paused, *next)
@@ -192,8 +202,8 @@ impl State {
             Action::RevokeToken(token) => self.revoke_token(token),
             Action::CloseCluster { is_closed } => Ok(self.close_cluster(*is_closed)),
             Action::Audit(records) => Ok(self.record(records)),
-            Action::NoteTokenUse { secret, is_exposed } => {
-                Ok(self.note_token_use(secret, *is_exposed))
+            Action::RecordTokenUse { secret, is_exposed } => {
+                Ok(self.record_token_use(secret, *is_exposed))
             }
         }
     }
@@ -211,13 +221,13 @@ impl State {
 
         // Tokens for some queues must leave capacity for their own revocation. So must those that only add jobs, which may
         // create queues and schedules.
-        let leaves_reserve = self.reach.is_some()
+        let leaves_reserve = self.restriction.is_some()
             || matches!(action, Action::ConfigureQueue(_))
             || matches!(action, Action::SetSchedule(_)) && self.version >= Version::TENTH;
-        let kept_free = retried + if leaves_reserve { self.limits.memory_max / 10 } else { 0 };
+        let kept_free = retried + if leaves_reserve { self.limits.operations_max / 10 } else { 0 };
 
-        let memories = &self.indexes.memories;
-        if memories.weight() + 1 + kept_free <= self.limits.memory_max {
+        let memories = &self.indexes.operation_expiries;
+        if memories.weight() + 1 + kept_free <= self.limits.operations_max {
             return Ok(());
         }
         let room_at = memories.next_until().unwrap_or(self.clock);
@@ -229,9 +239,11 @@ impl State {
 
     /// Forgets the first operation whose time is over. Returns `false` if there is none.
     pub(crate) fn forget_operation(&mut self) -> bool {
-        let Some(due) = self.indexes.memories.due(self.clock).cloned() else { return false };
-        let forgotten = self.memory.remove(&due).expect("the operation is remembered");
-        self.indexes.memories.leave(&forgotten);
+        let Some(due) = self.indexes.operation_expiries.due(self.clock).cloned() else {
+            return false;
+        };
+        let forgotten = self.recent_operations.remove(&due).expect("the operation is remembered");
+        self.indexes.operation_expiries.leave(&forgotten);
         self.indexes.size -= forgotten.weigh();
         true
     }
@@ -239,7 +251,7 @@ impl State {
 
 impl OperationRecord {
     fn weight(&self) -> u64 {
-        match &self.answer {
+        match &self.reply {
             CommandReply::Retried { jobs, .. } => 1 + jobs.len() as u64,
             _ => 1,
         }
@@ -251,39 +263,39 @@ impl CommandReply {
     fn repeated(&self) -> Self {
         let mut repeated = self.clone();
         match &mut repeated {
-            Self::Started(once)
-            | Self::Completed { once, .. }
-            | Self::Retrying { once, .. }
-            | Self::Failed(once)
-            | Self::Released(once)
-            | Self::Cancelled(once)
-            | Self::Retried { once, .. }
-            | Self::QueueSet { once, .. }
-            | Self::Purged { once, .. }
-            | Self::QueueDeleted(once)
-            | Self::DrainSet(once)
-            | Self::WorkerDown(once)
-            | Self::Switched(once)
-            | Self::TakenOver(once)
-            | Self::Discarded { once, .. }
-            | Self::DeadLettersBound(once)
-            | Self::RetentionSet(once)
-            | Self::OnJobs { once, .. }
-            | Self::JobChanged(once)
-            | Self::AccessChanged(once)
-            | Self::Audited(once)
-            | Self::Saved { once, .. }
-            | Self::ErrorSaved { once, .. }
-            | Self::Waited { once, .. }
-            | Self::Signalled(once)
-            | Self::AddedTo { once, .. }
-            | Self::ChildrenAdded { once, .. }
-            | Self::OnSchedule { once, .. } => *once = CallEffect::Duplicate,
+            Self::Started(effect)
+            | Self::Completed { effect, .. }
+            | Self::Retrying { effect, .. }
+            | Self::Failed(effect)
+            | Self::Released(effect)
+            | Self::Cancelled(effect)
+            | Self::Retried { effect, .. }
+            | Self::QueueSet { effect, .. }
+            | Self::Purged { effect, .. }
+            | Self::QueueDeleted(effect)
+            | Self::DrainSet(effect)
+            | Self::WorkerDown(effect)
+            | Self::Switched(effect)
+            | Self::TermBegun(effect)
+            | Self::Discarded { effect, .. }
+            | Self::DeadLetterLimitsSet(effect)
+            | Self::RetentionSet(effect)
+            | Self::BulkApplied { effect, .. }
+            | Self::JobChanged(effect)
+            | Self::AccessChanged(effect)
+            | Self::Audited(effect)
+            | Self::Saved { effect, .. }
+            | Self::ErrorSaved { effect, .. }
+            | Self::Waited { effect, .. }
+            | Self::Signalled(effect)
+            | Self::AddedTo { effect, .. }
+            | Self::ChildrenAdded { effect, .. }
+            | Self::ScheduleChanged { effect, .. } => *effect = CallEffect::Duplicate,
             Self::Added(_)
             | Self::Proceeded(_)
             | Self::Claimed(_)
             | Self::Heartbeat { .. }
-            | Self::RoomMade(_)
+            | Self::Evicted(_)
             | Self::SharePaused
             | Self::LeaseSet
             | Self::Announced

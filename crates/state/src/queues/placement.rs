@@ -34,7 +34,7 @@ pub struct SetPlacement {
 
 /// Whether a claim that names these queues and types asks for such jobs. A claim that names no queue asks for the jobs of all
 /// queues that aren't private.
-pub fn are_asked_for(
+pub fn claim_selects(
     (queues, work_types): (&[QueueName], &[WorkType]),
     (queue, work_type): (&QueueName, &WorkType),
     is_private: bool,
@@ -62,14 +62,14 @@ impl State {
         capacity: &Capacity,
         search: &mut ClaimSearch,
     ) -> Option<ClaimOrderKey> {
-        let room = FreeCapacity { capacity, taken: self.indexes.loads.of(&claim.worker) };
+        let free_capacity = FreeCapacity { capacity, taken: self.indexes.loads.get(&claim.worker) };
         let ready = &self.indexes.ready;
         let Some(job) = ready.reservations.job_for(&claim.worker) else {
-            return ready.next(claim, &room, search);
+            return ready.next(claim, &free_capacity, search);
         };
-        let job = self.job_numbered(job);
-        let has_room = job.needs().is_none_or(|needs| room.is_enough_for(needs));
-        (has_room && self.asks_for(claim, &job)).then(|| job.rank())
+        let job = self.job_by_number(job);
+        let has_room = job.needs().is_none_or(|needs| free_capacity.is_enough_for(needs));
+        (has_room && self.claim_matches(claim, &job)).then(|| job.rank())
     }
 
     /// Whether a worker is reserved for a job, and so gets no other job.
@@ -77,10 +77,10 @@ impl State {
         self.indexes.ready.reservations.job_for(worker).is_some()
     }
 
-    fn asks_for(&self, claim: &Claim, job: &Job) -> bool {
+    fn claim_matches(&self, claim: &Claim, job: &Job) -> bool {
         let (queue, work_type) = (&job.attributes.queue, &job.attributes.work_type);
         let is_private = self.indexes.ready.is_private(queue);
-        are_asked_for((&claim.queues, &claim.work_types), (queue, work_type), is_private)
+        claim_selects((&claim.queues, &claim.work_types), (queue, work_type), is_private)
     }
 
     /// Whether the claim gets no job instead of `next`, because its worker becomes reserved for an earlier job. That job needs
@@ -91,25 +91,26 @@ impl State {
         capacity: &Capacity,
         next: ClaimOrderKey,
     ) -> bool {
-        let Some((queue, job, after_ms)) = self.passed_over(claim, capacity, next) else {
+        let Some((queue, job, after_ms)) = self.job_skipped_for_capacity(claim, capacity, next)
+        else {
             return false;
         };
         let reservations = &mut self.indexes.ready.reservations;
-        reservations.note_wait(&queue, job, self.clock);
+        reservations.record_wait(&queue, job, self.clock);
         reservations.reserve(&queue, &claim.worker, self.clock, after_ms)
     }
 
     /// Returns the job that the worker would get instead of `next` if it held no jobs, with the queue and its
     /// `reserve_after_ms`. `None` if the queue never reserves workers.
-    fn passed_over(
+    fn job_skipped_for_capacity(
         &self,
         claim: &Claim,
         capacity: &Capacity,
         next: ClaimOrderKey,
     ) -> Option<(QueueName, JobNumber, u64)> {
         let ready = &self.indexes.ready;
-        let may_reserve = !self.indexes.bounds.reserving.is_empty()
-            && self.indexes.loads.of(&claim.worker).is_some()
+        let may_reserve = !self.indexes.limited_queues.reserving.is_empty()
+            && self.indexes.loads.get(&claim.worker).is_some()
             && ready.reservations.job_for(&claim.worker).is_none();
         if !may_reserve {
             return None;
@@ -119,7 +120,7 @@ impl State {
             &FreeCapacity { capacity, taken: None },
             &mut ClaimSearch::default(),
         )?;
-        let job = self.job_numbered(first.number());
+        let job = self.job_by_number(first.number());
         let queue = self.queues.get(&job.attributes.queue).filter(|_| first != next)?;
         Some((queue.name.clone(), job.number, queue.placement.reserve_after_ms?))
     }

@@ -68,7 +68,7 @@ impl State {
                 FoundJobOrTombstone::Job(job) => hash_of_job(&job),
                 FoundJobOrTombstone::Tombstone(..) => return None,
             },
-            RecordName::Queue(name) => hash_of_queue(self.existing(name).ok()?),
+            RecordName::Queue(name) => hash_of_queue(self.existing_queue(name).ok()?),
             RecordName::Schedule(name) => hash_of_schedule(self.schedule(name)?),
         };
         Some(RecordVersion(hash))
@@ -121,8 +121,8 @@ fn hash_of_queue(queue: &QueueRecord) -> u64 {
 }
 
 fn hash_of_schedule(schedule: &Schedule) -> u64 {
-    let Schedule { times, job, conditions, missed, overlap, .. } = schedule;
-    chain::hash_of(&(times, job, conditions, missed, overlap))
+    let Schedule { recurrence, job, conditions, missed, overlap, .. } = schedule;
+    chain::hash_of(&(recurrence, job, conditions, missed, overlap))
 }
 
 fn not_found(record: RecordName) -> Rejection {

@@ -23,7 +23,7 @@ pub(crate) struct Purge {
     /// The purge cancelled the unfinished jobs whose numbers are lower than this.
     pub(crate) below: JobNumber,
     /// The end of the cancelled jobs.
-    pub(crate) ending: JobEnd,
+    pub(crate) job_end: JobEnd,
     /// How many jobs aren't cleared yet. Never 0 between entries.
     pub(crate) left: u64,
     /// Jobs with lower numbers that the purge doesn't cover, because they were put back after it.
@@ -44,7 +44,7 @@ fn covering(purges: &[Purge], number: JobNumber) -> Option<usize> {
 
 fn end(job: &mut Job, ending: JobEnd) {
     if job.lease().is_some() {
-        job.end_attempt(AttemptOutcome::plainly(AttemptEnd::Cancelled, ending.at));
+        job.end_attempt(AttemptOutcome::without_error(AttemptEnd::Cancelled, ending.at));
     }
     job.phase = Phase::Ended(ending);
 }
@@ -55,20 +55,20 @@ impl State {
         queue: &QueueName,
         changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
-        self.existing(queue)?;
+        self.existing_queue(queue)?;
         let count = self.indexes.counts.purge(queue);
         if count > 0 {
-            let ending = self.ending_as(EndState::Cancelled);
+            let job_end = self.job_end(EndState::Cancelled);
             let purge =
-                Purge { below: self.next_job, ending, left: count, spared: BTreeSet::new() };
+                Purge { below: self.next_job, job_end, left: count, spared: BTreeSet::new() };
             self.indexes.size += purge.weigh();
             // This must happen before the queue may open, because no purged job may be claimed.
-            self.indexes.garbage.throw(self.indexes.ready.take(queue));
+            self.indexes.deferred_drops.push(self.indexes.ready.take(queue));
             self.edit_queue(queue, |record| record.purges.push(purge));
             self.rev.0 += 1;
             changes.push(Change::Purged { queue: queue.clone() });
         }
-        Ok(CommandReply::Purged { once: CallEffect::First, count })
+        Ok(CommandReply::Purged { effect: CallEffect::First, count })
     }
 
     /// Returns a job with its current state. The stored job is outdated if a purge covers it.
@@ -85,12 +85,12 @@ impl State {
 
     /// The current state of a job, even if a purge covers it.
     pub(crate) fn state_now(&self, job: &Job) -> JobState {
-        self.purged_as(job).map_or_else(|| job.state(), |ending| ending.how.state())
+        self.purged_as(job).map_or_else(|| job.state(), |ending| ending.end_state.state())
     }
 
     /// The end of a job that a purge covers, if the job isn't cleared yet. If several purges cover it, the oldest counts.
     pub(crate) fn purged_as(&self, job: &Job) -> Option<JobEnd> {
-        self.purge_over(job).map(|purge| purge.ending)
+        self.purge_over(job).map(|purge| purge.job_end)
     }
 
     /// The oldest purge that covers a job.
@@ -102,7 +102,7 @@ impl State {
     /// The index of the oldest purge that covers the job, among the purges of the job's queue.
     #[inline]
     fn purge_of(&self, job: &Job) -> Option<usize> {
-        let purging = &self.indexes.bounds.purging;
+        let purging = &self.indexes.limited_queues.purging;
         if purging.is_empty()
             || job.state().is_terminal()
             || !purging.contains(&job.attributes.queue)
@@ -115,7 +115,7 @@ impl State {
     /// Clears the next purged job: queues in the order of their names, and the jobs of a queue in the order in which they were
     /// added. Returns `false` if there is none.
     pub(crate) fn clear_next(&mut self, changes: &mut Vec<Change>) -> bool {
-        let Some(queue) = self.indexes.bounds.purging.first() else { return false };
+        let Some(queue) = self.indexes.limited_queues.purging.first() else { return false };
         let first = self.first_purged(queue);
         self.clear(first.expect("a purging queue has purged jobs"), changes)
     }
@@ -131,14 +131,14 @@ impl State {
     /// Clears a job that a purge covers: frees its group and wakes the jobs that depend on it. Doesn't raise the revision,
     /// because the job was already cancelled. Returns `false` if no purge covers the job.
     pub(crate) fn clear(&mut self, number: JobNumber, changes: &mut Vec<Change>) -> bool {
-        let job = self.job_numbered(number).into_owned();
+        let job = self.job_by_number(number).into_owned();
         let Some(index) = self.purge_of(&job) else { return false };
-        let ending = self.queues[&job.attributes.queue].purges[index].ending;
+        let ending = self.queues[&job.attributes.queue].purges[index].job_end;
         self.indexes.counts.clear(&job, index);
         let queue = job.attributes.queue.clone();
         drop(job); // It is not copied if nobody shares it.
-        self.note_cancelled_run(number);
-        self.replace(number, changes, |job| end(job, ending));
+        self.record_cancelled_run(number);
+        self.edit_phase(number, changes, |job| end(job, ending));
         self.edit_purges(&queue, |purges, size| {
             purges[index].left -= 1;
             if purges[index].left == 0 {
@@ -149,15 +149,15 @@ impl State {
     }
 
     /// Prepares a job for being put back: clears it if a purge covers it, and exempts it from all earlier purges.
-    pub(crate) fn spare(&mut self, number: JobNumber, changes: &mut Vec<Change>) {
+    pub(crate) fn exempt_from_purge(&mut self, number: JobNumber, changes: &mut Vec<Change>) {
         self.clear(number, changes);
-        let queue = self.job_numbered(number).attributes.queue.clone();
+        let queue = self.job_by_number(number).attributes.queue.clone();
         self.exempt(number, &queue);
     }
 
     /// Exempts a job from all earlier purges of a queue. The job is in this queue or is about to be moved there.
     pub(crate) fn exempt(&mut self, number: JobNumber, queue: &QueueName) {
-        if self.indexes.bounds.purging.contains(queue) {
+        if self.indexes.limited_queues.purging.contains(queue) {
             self.edit_purges(queue, |purges, size| {
                 for purge in purges.iter_mut().filter(|purge| number < purge.below) {
                     *size += SPARED * usize::from(purge.spared.insert(number));
@@ -175,7 +175,7 @@ impl State {
         let record = self.queues.get_mut(queue).expect("a purging queue has a record");
         edit(&mut record.purges, &mut self.indexes.size);
         if record.purges.is_empty() {
-            self.indexes.bounds.purging.remove(queue);
+            self.indexes.limited_queues.purging.remove(queue);
         }
     }
 }

@@ -168,7 +168,7 @@ impl QueueHeadroom<'_> {
         let unfinished = self.unfinished.saturating_add(jobs);
         let queue = self.queue;
         if let Some(limit) =
-            settings.max_jobs.filter(|it| unfinished > it.saturating_add(self.extra.0))
+            settings.max_jobs.filter(|max_jobs| unfinished > max_jobs.saturating_add(self.extra.0))
         {
             return Err(full(format!("queue {queue} may have {limit} unfinished jobs")));
         }
@@ -181,7 +181,7 @@ impl QueueHeadroom<'_> {
     pub(crate) fn take_bytes(&mut self, bytes: u64) -> Result<(), Rejection> {
         let (bytes, queue) = (self.bytes.saturating_add(bytes), self.queue);
         let limit = self.settings.and_then(|settings| settings.max_bytes);
-        if let Some(limit) = limit.filter(|it| bytes > it.saturating_add(self.extra.1)) {
+        if let Some(limit) = limit.filter(|limit| bytes > limit.saturating_add(self.extra.1)) {
             let what = "payload bytes of unfinished jobs";
             return Err(full(format!("queue {queue} may have {limit} {what}")));
         }
@@ -199,9 +199,9 @@ impl State {
     ) -> Result<CommandReply, Rejection> {
         let ConfigureQueue { set, placement, shares, retries, notes, only_if } = configure;
         let queue = &set.queue;
-        match (only_if, self.existing(queue)) {
+        match (only_if, self.existing_queue(queue)) {
             (Some(QueuePrecondition::IsNew), Ok(record)) if !record.is_provisional => {
-                return Ok(CommandReply::QueueSet { once: CallEffect::First, is_new: false });
+                return Ok(CommandReply::QueueSet { effect: CallEffect::First, is_new: false });
             }
             (Some(QueuePrecondition::Exists), Err(missing)) => return Err(missing),
             _ => {}
@@ -212,15 +212,18 @@ impl State {
         placement.check()?;
         shares.check(self.version)?;
         let retry_policy = self.policy_after(set, retries)?;
-        let notes =
-            self.queues.get(queue).map_or(&Notes::default(), |it| &it.notes).after(notes)?;
+        let notes = self
+            .queues
+            .get(queue)
+            .map_or(&Notes::default(), |record| &record.notes)
+            .after(notes)?;
         let mut has_made_target = false;
         if let Patch::Set(target) = &retries.dead_letters_to {
-            has_made_target = self.make_private_queue(target);
+            has_made_target = self.ensure_private_queue(target);
         }
-        let is_new = self.make_queue(queue);
+        let is_new = self.ensure_queue(queue);
         let (version, now) = (self.version, self.clock);
-        let mut before = self.existing(queue)?.clone();
+        let mut before = self.existing_queue(queue)?.clone();
         before.expire_throttle(now);
         let has_opened = self.resize_queue(queue, |record| {
             record.expire_throttle(now);
@@ -233,7 +236,7 @@ impl State {
             shares.apply(&mut record.share_limits);
             (record.retry_policy, record.notes) = (retry_policy, notes);
         });
-        let after = self.existing(queue)?;
+        let after = self.existing_queue(queue)?;
         let is_other = has_made_target || before != *after;
         let is_shown = before.placement.is_private && !after.placement.is_private;
         if is_new || is_other {
@@ -243,17 +246,17 @@ impl State {
         if has_opened || is_shown && ready.is_open(queue) && ready.has_jobs(queue) {
             changes.push(Change::Opened { queue: queue.clone() });
         }
-        Ok(CommandReply::QueueSet { once: CallEffect::First, is_new })
+        Ok(CommandReply::QueueSet { effect: CallEffect::First, is_new })
     }
 
     pub(crate) fn create_provisional_queue(&mut self, queue: &QueueName) -> CommandReply {
         let is_new = self.record_of(queue).is_none();
         if is_new {
-            self.make_queue(queue);
+            self.ensure_queue(queue);
             self.edit_queue(queue, |record| record.is_provisional = true);
             self.rev.0 += 1;
         }
-        CommandReply::QueueSet { once: CallEffect::First, is_new }
+        CommandReply::QueueSet { effect: CallEffect::First, is_new }
     }
 
     /// Whether a queue exists only because it was paused before its first job. It isn't decided yet whether it is private.
@@ -267,7 +270,7 @@ impl State {
         is_paused: bool,
         changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
-        let record = self.existing(queue)?;
+        let record = self.existing_queue(queue)?;
         let is_change = if is_paused { !record.settings.is_paused } else { record.is_paused() };
         self.rev.0 += u64::from(is_change);
 
@@ -278,12 +281,12 @@ impl State {
             }
         });
         changes.extend(has_opened.then(|| Change::Opened { queue: queue.clone() }));
-        Ok(CommandReply::QueueSet { once: CallEffect::First, is_new: false })
+        Ok(CommandReply::QueueSet { effect: CallEffect::First, is_new: false })
     }
 
     pub(crate) fn delete_queue(&mut self, queue: &QueueName) -> Result<CommandReply, Rejection> {
-        self.existing(queue)?;
-        let unfinished = self.indexes.counts.of(queue).unfinished();
+        self.existing_queue(queue)?;
+        let unfinished = self.indexes.counts.get(queue).unfinished();
         if unfinished > 0 {
             return Err(Rejection::QueueNotEmpty { queue: queue.clone(), unfinished });
         }
@@ -306,7 +309,7 @@ impl State {
     }
 
     /// Returns the record of a queue, or an error if the queue doesn't exist.
-    pub(crate) fn existing(&self, queue: &QueueName) -> Result<&QueueRecord, Rejection> {
+    pub(crate) fn existing_queue(&self, queue: &QueueName) -> Result<&QueueRecord, Rejection> {
         self.record_of(queue).ok_or_else(|| Rejection::QueueNotFound { queue: queue.clone() })
     }
 
@@ -316,7 +319,7 @@ impl State {
 
     /// Creates a queue, also if it was deleted before. Returns `false` if the queue already exists. If it is provisional, it
     /// becomes an ordinary queue.
-    pub(crate) fn make_queue(&mut self, queue: &QueueName) -> bool {
+    pub(crate) fn ensure_queue(&mut self, queue: &QueueName) -> bool {
         let Some(record) = self.queues.get(queue) else {
             let record = QueueRecord::new(queue.clone());
             self.indexes.size += record.weigh();
@@ -325,15 +328,15 @@ impl State {
         };
         let is_new = !record.exists;
         if is_new || record.is_provisional {
-            self.edit_queue(queue, |it| (it.exists, it.is_provisional) = (true, false));
+            self.edit_queue(queue, |record| (record.exists, record.is_provisional) = (true, false));
         }
         is_new
     }
 
-    /// Like [`State::make_queue`], but a new or provisional queue becomes private. Returns whether it did.
-    pub(crate) fn make_private_queue(&mut self, queue: &QueueName) -> bool {
+    /// Like [`State::ensure_queue`], but a new or provisional queue becomes private. Returns whether it did.
+    pub(crate) fn ensure_private_queue(&mut self, queue: &QueueName) -> bool {
         let was_provisional = self.is_provisional(queue);
-        let becomes_private = self.make_queue(queue) || was_provisional;
+        let becomes_private = self.ensure_queue(queue) || was_provisional;
         if becomes_private {
             self.edit_queue(queue, |record| record.placement.is_private = true);
         }
@@ -360,17 +363,17 @@ impl State {
         edit: impl FnOnce(&mut QueueRecord),
     ) -> bool {
         let record = self.queues.get_mut(queue).expect("callers edit only existing records");
-        self.indexes.bounds.leave(record);
+        self.indexes.limited_queues.leave(record);
         let (before, limits_before) = (record.placement, record.share_limits);
         edit(record);
-        self.indexes.bounds.enter(record);
+        self.indexes.limited_queues.enter(record);
         if record.placement != before {
             self.indexes.ready.set_private(queue, record.placement.is_private);
             if record.placement.reserve_after_ms.is_none() {
                 self.indexes.ready.reservations.forget(queue);
             }
         }
-        self.indexes.timers.dead_letters.note_queue(queue, record.exists);
+        self.indexes.timers.dead_letters.record_queue(queue, record.exists);
         let limits = record.share_limits;
         if (limits.rate, limits.period_ms) != (limits_before.rate, limits_before.period_ms)
             && self.version >= Version::SEVENTH
@@ -383,16 +386,19 @@ impl State {
     }
 
     /// The capacity that a queue has for new jobs.
-    pub(crate) fn room<'state>(&'state self, queue: &'state QueueName) -> QueueHeadroom<'state> {
+    pub(crate) fn headroom<'state>(
+        &'state self,
+        queue: &'state QueueName,
+    ) -> QueueHeadroom<'state> {
         let (extra, version) = ((0, 0), self.version);
-        let mut room =
+        let mut headroom =
             QueueHeadroom { queue, settings: None, unfinished: 0, bytes: 0, extra, version };
-        if self.indexes.bounds.on_adds.contains(queue) {
-            room.settings = self.queues.get(queue).map(|record| &record.settings);
-            room.unfinished = self.indexes.counts.of(queue).unfinished();
-            room.bytes = self.indexes.counts.bytes_of(queue);
+        if self.indexes.limited_queues.on_adds.contains(queue) {
+            headroom.settings = self.queues.get(queue).map(|record| &record.settings);
+            headroom.unfinished = self.indexes.counts.get(queue).unfinished();
+            headroom.bytes = self.indexes.counts.bytes_of(queue);
         }
-        room
+        headroom
     }
 }
 

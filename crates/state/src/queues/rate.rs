@@ -52,14 +52,14 @@ struct Slice {
 
 impl Rate {
     /// A rate from a queue's settings.
-    pub(crate) fn of(amount: Option<u32>, period_ms: Option<u64>) -> Option<Self> {
+    pub(crate) fn new(amount: Option<u32>, period_ms: Option<u64>) -> Option<Self> {
         Some(Self { amount: amount?, period_ms: period_ms.unwrap_or(RATE_PERIOD_MS_DEFAULT) })
     }
 }
 
 impl RateUsage {
     /// Converts a fixed window of an earlier log version. It ends at the same time.
-    pub(super) fn of_window(start: ClockMs, starts: u32, first_token: Token) -> Self {
+    pub(super) fn from_window(start: ClockMs, starts: u32, first_token: Token) -> Self {
         let slice = Slice { first_at: start, last_at: start, cost: starts.into(), first_token };
         Self { slices: (starts > 0).then_some(slice).into_iter().collect(), awaited_cost: 0 }
     }
@@ -78,7 +78,7 @@ impl RateUsage {
     }
 
     /// The part of the rate that isn't used.
-    pub(crate) fn left(&self, rate: Rate) -> u32 {
+    pub(crate) fn remaining(&self, rate: Rate) -> u32 {
         rate.amount.saturating_sub(u32::try_from(self.used()).unwrap_or(u32::MAX))
     }
 
@@ -86,7 +86,7 @@ impl RateUsage {
     pub(crate) fn left_at(&self, rate: Rate, now: ClockMs) -> u32 {
         let mut usage = self.clone();
         usage.expire(rate, now);
-        usage.left(rate)
+        usage.remaining(rate)
     }
 
     /// The cost that must fit before a job starts. A job that costs more than a lowered rate starts alone.
@@ -125,7 +125,7 @@ impl RateUsage {
     /// Lets no job start until this cost fits, unless it fits now. Returns whether it fits.
     pub(super) fn admit(&mut self, rate: Rate, now: ClockMs, cost: u32) -> bool {
         self.expire(rate, now);
-        let fits = cost.min(rate.amount) <= self.left(rate);
+        let fits = cost.min(rate.amount) <= self.remaining(rate);
         if !fits {
             self.awaited_cost = cost;
         }
@@ -212,7 +212,10 @@ impl State {
         let has_share = conditions.is_some_and(|conditions| conditions.share.is_some());
         let limits = [
             ("rate", record.and_then(QueueRecord::rate).map(|rate| rate.amount)),
-            ("share_rate", record.filter(|_| has_share).and_then(|it| it.share_limits.rate)),
+            (
+                "share_rate",
+                record.filter(|_| has_share).and_then(|record| record.share_limits.rate),
+            ),
         ];
         for (name, limit) in limits {
             if let Some(limit) = limit.filter(|limit| cost > *limit) {
@@ -228,11 +231,11 @@ impl State {
     /// Whether the next job of a claim costs more than its share or its queue has left. That one is then closed until the job fits.
     #[inline]
     pub(crate) fn waits_for_rate(&mut self, number: JobNumber) -> bool {
-        if self.indexes.bounds.on_grants.is_empty() && !self.indexes.ready.has_shares() {
+        if self.indexes.limited_queues.on_grants.is_empty() && !self.indexes.ready.has_shares() {
             return false;
         }
         // An open queue or share has at least 1 left.
-        let cost = self.cost_of(&self.job_numbered(number));
+        let cost = self.cost_of(&self.job_by_number(number));
         cost > 1 && !(self.share_admits(number, cost) && self.queue_admits(number, cost))
     }
 
@@ -243,12 +246,12 @@ impl State {
         token: Token,
         changes: &mut Vec<Change>,
     ) {
-        let job = self.job_numbered(number);
+        let job = self.job_by_number(number);
         let cost = self.cost_of(&job);
         let queue = job.attributes.queue.clone();
         let share = job.share_in_queue();
 
-        if self.indexes.bounds.on_grants.contains(&queue)
+        if self.indexes.limited_queues.on_grants.contains(&queue)
             && self.resize_queue(&queue, |record| record.refund_grant(cost, token))
         {
             changes.push(Change::Opened { queue });

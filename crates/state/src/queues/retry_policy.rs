@@ -86,12 +86,17 @@ impl State {
         let next =
             |queue: &&QueueName| self.queues.get(*queue)?.retry_policy.dead_letters_to.as_ref();
         let mut targets = std::iter::successors(Some(target), next);
-        if targets.by_ref().take(TARGETS_MAX).any(|it| it == queue) || targets.next().is_some() {
+        if targets.by_ref().take(TARGETS_MAX).any(|queue_name| queue_name == queue)
+            || targets.next().is_some()
+        {
             let reason =
                 format!("must lead to an end within {TARGETS_MAX} other queues, not in a circle");
             return Err(invalid("dead_letters_to", &reason));
         }
-        if self.existing(target).is_ok_and(|it| !it.placement.is_private && !it.is_provisional) {
+        if self
+            .existing_queue(target)
+            .is_ok_and(|record| !record.placement.is_private && !record.is_provisional)
+        {
             let reason = format!(
                 "must be private, or any worker would run its jobs again: `queue set-queue {target} --private true`"
             );
@@ -116,7 +121,7 @@ impl State {
 
     fn decision_of_queue(&self, job: &Job, may_retry: bool) -> RetryDecision {
         let usual = if may_retry { RetryDecision::Retries } else { RetryDecision::Fails };
-        if !self.indexes.bounds.moving.contains(&job.attributes.queue) {
+        if !self.indexes.limited_queues.moving.contains(&job.attributes.queue) {
             return usual;
         }
         let policy = &self.queues[&job.attributes.queue].retry_policy;
@@ -137,9 +142,11 @@ impl State {
 
     /// Whether a failed attempt was the last in its queue, although the job hasn't failed: it has moved to a dead-letter queue,
     /// or expires before its next attempt. `None` if that depends on entries that this replica hasn't applied.
-    pub fn gave_up_after(&self, attempt: &LeaseRef) -> Option<bool> {
+    pub fn was_last_attempt_in_queue(&self, attempt: &LeaseRef) -> Option<bool> {
         let FoundJobOrTombstone::Job(job) = self.find(&attempt.job)? else { return Some(false) };
-        let Some(attempt) = job.attempt_under(attempt.token).filter(|it| it.ended.is_some()) else {
+        let Some(attempt) =
+            job.attempt_under(attempt.token).filter(|attempt| attempt.ended.is_some())
+        else {
             return (self.queues[&job.attributes.queue].retry_policy == RetryPolicy::default())
                 .then_some(false);
         };
@@ -175,7 +182,7 @@ impl State {
 
     /// The attempt limit that reads show: the job's own, if it has one. A job gets its deadline only when it becomes due, so
     /// until then the queue's maximum age decides.
-    pub(crate) fn shown_attempt_limit(&self, job: &Job) -> u32 {
+    pub(crate) fn displayed_attempt_limit(&self, job: &Job) -> u32 {
         let has_max_age = || self.queues[&job.attributes.queue].retry_policy.max_age_ms.is_some();
         match job.attributes.max_attempts {
             ATTEMPTS_UNLIMITED if self.due_at(job).is_some() || !has_max_age() => {

@@ -64,7 +64,7 @@ pub struct Schedule {
     /// The schedule's name.
     pub name: ScheduleName,
     /// The schedule's times.
-    pub times: Recurrence,
+    pub recurrence: Recurrence,
     /// The job to add each time. Its id is replaced.
     pub job: NewJob,
     /// The conditions of the jobs.
@@ -123,7 +123,7 @@ impl UnfinishedJobsBySchedule {
         Some((schedule, job.attributes.is_local.then(|| job.attributes.queue.clone())))
     }
 
-    fn of(&self, schedule: &Schedule) -> impl Iterator<Item = &JobNumber> {
+    fn get(&self, schedule: &Schedule) -> impl Iterator<Item = &JobNumber> {
         let queues = [None, Some(schedule.job.queue.clone())].into_iter();
         queues.filter_map(|queue| self.0.get(&(schedule.name.to_string(), queue))).flatten()
     }
@@ -209,16 +209,18 @@ impl State {
         }
 
         let is_new = before.is_none();
-        let (last, added, skipped) =
-            before.map_or((None, 0, 0), |it| (it.last.clone(), it.added, it.skipped));
-        let is_paused = set.is_paused.unwrap_or(before.is_some_and(|it| it.is_paused));
+        let (last, added, skipped) = before.map_or((None, 0, 0), |schedule| {
+            (schedule.last.clone(), schedule.added, schedule.skipped)
+        });
+        let is_paused = set.is_paused.unwrap_or(before.is_some_and(|schedule| schedule.is_paused));
         // Programs may set their schedules at each start, even when a due time has no job yet. So the next time stays unless
         // the times have changed.
-        let unchanged = before.filter(|it| it.times == set.times && !it.is_paused);
-        let next = unchanged.and_then(|it| it.next).or(set.next);
+        let unchanged =
+            before.filter(|schedule| schedule.recurrence == set.recurrence && !schedule.is_paused);
+        let next = unchanged.and_then(|schedule| schedule.next).or(set.next);
         self.store_schedule(Schedule {
             name: set.schedule.clone(),
-            times: set.times.clone(),
+            recurrence: set.recurrence.clone(),
             job: set.job.clone(),
             conditions: set.conditions.clone(),
             missed: set.missed,
@@ -267,17 +269,21 @@ impl State {
         let mut schedule = self.schedule_or_error(name)?.clone();
         let job = self.add_scheduled_job(&mut schedule, job, changes)?;
         self.store_schedule(schedule);
-        Ok(CommandReply::OnSchedule { once: CallEffect::First, is_new: false, jobs: vec![job] })
+        Ok(CommandReply::ScheduleChanged {
+            effect: CallEffect::First,
+            is_new: false,
+            jobs: vec![job],
+        })
     }
 
     fn finish_schedule_change(&mut self, is_new: bool, jobs: Vec<JobId>) -> CommandReply {
         self.rev.0 += 1;
-        CommandReply::OnSchedule { once: CallEffect::First, is_new, jobs }
+        CommandReply::ScheduleChanged { effect: CallEffect::First, is_new, jobs }
     }
 
     /// Adds the jobs of the schedule's due times. If a job can't be added, for example because its queue is full, the schedule
     /// keeps waiting for that time.
-    pub(crate) fn fire(
+    pub(crate) fn fire_schedule(
         &mut self,
         fire: &FireSchedule,
         changes: &mut Vec<Change>,
@@ -285,8 +291,8 @@ impl State {
         let mut schedule = self.schedule_or_error(&fire.schedule)?.clone();
         let mut jobs = Vec::new();
         if schedule.waits_for().is_none_or(|waits_for| waits_for.0 != fire.from) {
-            return Ok(CommandReply::OnSchedule {
-                once: CallEffect::Duplicate,
+            return Ok(CommandReply::ScheduleChanged {
+                effect: CallEffect::Duplicate,
                 is_new: false,
                 jobs,
             });
@@ -294,7 +300,7 @@ impl State {
         schedule.next = fire.next;
         schedule.skipped += fire.missed;
         for (at, id) in &fire.times {
-            if schedule.overlap == OverlapPolicy::Skip && self.is_under_way(&schedule) {
+            if schedule.overlap == OverlapPolicy::Skip && self.has_unfinished_run(&schedule) {
                 schedule.skipped += 1;
                 continue;
             }
@@ -314,14 +320,14 @@ impl State {
             }
         }
         self.store_schedule(schedule);
-        Ok(CommandReply::OnSchedule { once: CallEffect::First, is_new: false, jobs })
+        Ok(CommandReply::ScheduleChanged { effect: CallEffect::First, is_new: false, jobs })
     }
 
     /// Whether a job of the schedule hasn't ended. Before the fifth version of the rules, only the last job counts.
-    fn is_under_way(&self, schedule: &Schedule) -> bool {
+    fn has_unfinished_run(&self, schedule: &Schedule) -> bool {
         if self.version >= Version::FIFTH {
-            let jobs = self.indexes.unfinished_runs.of(schedule);
-            let mut jobs = jobs.map(|number| self.job_numbered(*number));
+            let jobs = self.indexes.unfinished_runs.get(schedule);
+            let mut jobs = jobs.map(|number| self.job_by_number(*number));
             return jobs.any(|job| self.purged_as(&job).is_none());
         }
         let last = schedule.last.as_ref().and_then(|last| self.find(last));
@@ -358,8 +364,8 @@ impl State {
         job.tags.insert(TAG.to_owned(), schedule.name.to_string());
         let added =
             self.add(vec![job], vec![schedule.conditions.clone()], &[], &BTreeSet::new(), changes);
-        let is_elsewhere = |kept: FoundJobOrTombstone<'_>| {
-            kept.queue().is_some_and(|it| *it != schedule.job.queue)
+        let is_elsewhere = |found: FoundJobOrTombstone<'_>| {
+            found.queue().is_some_and(|queue| *queue != schedule.job.queue)
         };
         // A merged add has taken the id without a job.
         let is_taken =
@@ -369,7 +375,7 @@ impl State {
                 return Err(Rejection::JobIdConflict { job: id, index: 0 });
             }
             Ok(CommandReply::Added(added))
-                if added.iter().any(|job| job.once == CallEffect::First) =>
+                if added.iter().any(|job| job.effect == CallEffect::First) =>
             {
                 schedule.added += 1;
             }

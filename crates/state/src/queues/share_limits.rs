@@ -203,13 +203,13 @@ impl State {
         pause: &PauseShare,
     ) -> Result<CommandReply, Rejection> {
         check_range("pause_share_ms", Patch::Set(pause.ms), 1..=PAUSE_MS_MAX)?;
-        if let NewOrRepeatedCall::Due(number) =
-            self.judge(&pause.holding, LeaseHolderCall::Other)?
+        if let NewOrRepeatedCall::New(number) =
+            self.check_lease_call(&pause.lease, LeaseHolderCall::Other)?
         {
             if self.version >= Version::SEVENTH {
                 self.job_mut(number).flag_last_attempt(AttemptFlags::PAUSED_SHARE);
             }
-            if let Some(share) = self.job_numbered(number).share_in_queue() {
+            if let Some(share) = self.job_by_number(number).share_in_queue() {
                 self.pause_for(&share, pause.ms);
             }
         }
@@ -224,14 +224,14 @@ impl State {
         changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
         check_range("for_ms", Patch::Set(ms), 0..=PAUSE_BY_OPERATOR_MS_MAX)?;
-        self.existing(&share.0)?;
+        self.existing_queue(&share.0)?;
         if ms > 0 {
             self.pause_for(share, ms);
         } else if self.share_times.contains_key(share) {
             self.rev.0 += 1;
             changes.extend(self.set_share_times(share, ShareTimes::default()));
         }
-        Ok(CommandReply::QueueSet { once: CallEffect::First, is_new: false })
+        Ok(CommandReply::QueueSet { effect: CallEffect::First, is_new: false })
     }
 
     /// Of two pauses, the later end holds. Only a later end raises the revision.
@@ -278,11 +278,11 @@ impl State {
             || has_failed
                 && job
                     .share_in_queue()
-                    .is_some_and(|it| ready.heads_of_share(&it).next().is_some());
+                    .is_some_and(|entry| ready.heads_of_share(&entry).next().is_some());
         let mut behind = ready.heads_behind(job, KINDS_REPORTED_MAX);
         let in_queue = in_share
             || has_failed && ready.head_of(queue).is_some()
-            || behind.any(|it| ready.has_open_share(&self.job_numbered(it.number())));
+            || behind.any(|key| ready.has_open_share(&self.job_by_number(key.number())));
         let rates = [
             self.queues.get(queue)?.rate().filter(|_| in_queue),
             job.share_in_queue().and_then(|share| self.rate_of(&share)).filter(|_| in_share),
@@ -323,7 +323,7 @@ impl State {
         if heads.len() > KINDS_REPORTED_MAX {
             changes.push(Change::Opened { queue: share.0.clone() });
         } else {
-            let jobs = heads.into_iter().map(|head| self.job_numbered(head.number()));
+            let jobs = heads.into_iter().map(|head| self.job_by_number(head.number()));
             changes.extend(jobs.filter_map(|job| self.indexes.change_of(&job)));
         }
     }

@@ -36,7 +36,7 @@ pub(crate) struct RateWindow {
 
 impl QueueRecord {
     pub(crate) fn rate(&self) -> Option<Rate> {
-        Rate::of(self.settings.rate_per_second, self.throttle.period_ms)
+        Rate::new(self.settings.rate_per_second, self.throttle.period_ms)
     }
 
     /// The time until which the rate allows no more grants. That holds until an entry applies this time.
@@ -106,8 +106,9 @@ impl QueueRecord {
     /// Takes a grant out of the rate, if it still counts there.
     pub(super) fn refund_grant(&mut self, cost: u32, token: Token) {
         self.throttle.usage.refund(cost, token);
-        if let Some(window) =
-            self.window.filter(|it| it.first_token.is_some_and(|first| first <= token))
+        if let Some(window) = self
+            .window
+            .filter(|rate_window| rate_window.first_token.is_some_and(|first| first <= token))
         {
             self.window =
                 (window.granted > 1).then(|| RateWindow { granted: window.granted - 1, ..window });
@@ -119,11 +120,11 @@ impl State {
     /// Counts a granted job against the rate limit of its queue, if there is one.
     #[inline]
     pub(crate) fn count_grant(&mut self, number: JobNumber, token: Token) {
-        if self.indexes.bounds.on_grants.is_empty() {
+        if self.indexes.limited_queues.on_grants.is_empty() {
             return;
         }
-        let job = self.job_numbered(number);
-        if !self.indexes.bounds.on_grants.contains(&job.attributes.queue) {
+        let job = self.job_by_number(number);
+        if !self.indexes.limited_queues.on_grants.contains(&job.attributes.queue) {
             return;
         }
 
@@ -140,7 +141,7 @@ impl State {
 
     /// Whether the rate of a job's queue has this cost left. If not, closes the queue until it has.
     pub(super) fn queue_admits(&mut self, number: JobNumber, cost: u32) -> bool {
-        let queue = self.job_numbered(number).attributes.queue.clone();
+        let queue = self.job_by_number(number).attributes.queue.clone();
         let Some(rate) = self.queues.get(&queue).and_then(QueueRecord::rate) else { return true };
 
         let now = self.clock;
@@ -152,7 +153,9 @@ impl State {
     /// Handles the first queue whose used-up rate or timed pause is over. `false` if there is none.
     pub(crate) fn end_window(&mut self, changes: &mut Vec<Change>) -> bool {
         let now = self.clock;
-        let Some(queue) = self.indexes.bounds.window_over(now).cloned() else { return false };
+        let Some(queue) = self.indexes.limited_queues.window_over(now).cloned() else {
+            return false;
+        };
         let has_opened = self.resize_queue(&queue, |record| {
             record.window = None;
             record.expire_throttle(now);
@@ -166,12 +169,12 @@ impl State {
     /// At the switch to version 10: converts the current second of each queue's rate.
     pub(crate) fn convert_rate_windows(&mut self) {
         let next_token = Token(self.rev.0 + 1);
-        for queue in self.indexes.bounds.on_grants.clone() {
+        for queue in self.indexes.limited_queues.on_grants.clone() {
             self.resize_queue(&queue, |record| {
                 let Some(window) = record.window.take() else { return };
                 let start = ClockMs(window.ends_at.0.saturating_sub(RATE_PERIOD_MS_DEFAULT));
                 let first_token = window.first_token.unwrap_or(next_token);
-                record.throttle.usage = RateUsage::of_window(start, window.granted, first_token);
+                record.throttle.usage = RateUsage::from_window(start, window.granted, first_token);
             });
         }
     }
@@ -182,10 +185,10 @@ impl State {
         pause: &PauseShare,
     ) -> Result<CommandReply, Rejection> {
         check_range("pause_queue_ms", Patch::Set(pause.ms), 1..=PAUSE_MS_MAX)?;
-        if let NewOrRepeatedCall::Due(number) =
-            self.judge(&pause.holding, LeaseHolderCall::Other)?
+        if let NewOrRepeatedCall::New(number) =
+            self.check_lease_call(&pause.lease, LeaseHolderCall::Other)?
         {
-            let queue = self.job_numbered(number).attributes.queue.clone();
+            let queue = self.job_by_number(number).attributes.queue.clone();
             self.extend_pause(&queue, pause.ms);
             let probe_ms = Some(pause.ms.min(PROBE_MS_MAX));
             self.resize_queue(&queue, |record| record.throttle.probe_ms = probe_ms);
@@ -200,9 +203,9 @@ impl State {
         ms: u64,
     ) -> Result<CommandReply, Rejection> {
         check_range("for_ms", Patch::Set(ms), 1..=PAUSE_BY_OPERATOR_MS_MAX)?;
-        self.existing(queue)?;
+        self.existing_queue(queue)?;
         self.extend_pause(queue, ms);
-        Ok(CommandReply::QueueSet { once: CallEffect::First, is_new: false })
+        Ok(CommandReply::QueueSet { effect: CallEffect::First, is_new: false })
     }
 
     /// Of two pauses, the later end holds. Only a later end raises the revision.

@@ -122,7 +122,8 @@ impl State {
     /// The sets of a job. `None` if it has none, or is unknown.
     pub fn children(&self, id: &JobId) -> Option<ChildrenView<'_>> {
         let FoundJobOrTombstone::Job(job) = self.find(id)? else { return None };
-        let family = self.families.get(&job.number).filter(|it| it.live().next_back().is_some())?;
+        let family =
+            self.families.get(&job.number).filter(|family| family.live().next_back().is_some())?;
         Some(ChildrenView { state: self, parent: job.number, family })
     }
 
@@ -130,7 +131,7 @@ impl State {
     fn row_view(&self, index: u32, row: &ChildRow) -> RowView {
         let of_child = || match self.find(&row.id)? {
             FoundJobOrTombstone::Job(job) => {
-                job.report().filter(|_| job.number == row.job)?.result.clone()
+                job.output().filter(|_| job.number == row.job)?.result.clone()
             }
             FoundJobOrTombstone::Tombstone(number, _) => self.result_of(number),
         };
@@ -149,7 +150,7 @@ impl State {
     /// For how long a worker should release a workflow instead of starting it, ms. In a shortage, new parents would use up the
     /// space for their steps and children, and then keep their slots with unsaved outcomes while the children wait.
     pub fn postponement_ms(&self, id: &JobId) -> Option<u64> {
-        let FoundJobOrTombstone::Job(job) = self.find(id).filter(|_| self.is_short)? else {
+        let FoundJobOrTombstone::Job(job) = self.find(id).filter(|_| self.has_shortage)? else {
             return None;
         };
         let has_progress = job.saved().is_some_and(|saved| {
@@ -166,12 +167,13 @@ impl State {
         let parents =
             self.indexes.children.open.range(key(0)..=key(u64::MAX)).rev().take(PARENTS_SEARCHED);
         parents
-            .filter(|it| !self.job_numbered(it.2).state().is_terminal())
+            .filter(|entry| !self.job_by_number(entry.2).state().is_terminal())
             .nth(OPEN_PARENTS_MAX - 1)?;
         let counts = &self.indexes.counts;
         let of_type = counts.by_type.get(work_type).copied().unwrap_or_default();
-        let first_ms = POSTPONE_MS_PER_JOB * counts.of(queue).unfinished().min(of_type);
-        let last_end = job.attempts.iter().rev().find_map(|it| Some(it.ended.as_ref()?.at));
+        let first_ms = POSTPONE_MS_PER_JOB * counts.get(queue).unfinished().min(of_type);
+        let last_end =
+            job.attempts.iter().rev().find_map(|attempt| Some(attempt.ended.as_ref()?.at));
         let away_ms = last_end.map_or(0, |at| self.wall.0.saturating_sub(at.0));
         // Half of the job's age limits how long it outlasts the shortage.
         let age_ms = self.wall.0.saturating_sub(job.added_at.0);

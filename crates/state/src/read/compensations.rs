@@ -99,6 +99,6 @@ impl State {
 
     /// Whether an operation with this id was applied, so that a repeat would only get its reply.
     pub fn remembers_operation(&self, request_id: &RequestId) -> bool {
-        self.memory.contains_key(request_id)
+        self.recent_operations.contains_key(request_id)
     }
 }

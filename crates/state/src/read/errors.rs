@@ -77,18 +77,19 @@ fn parts_of_trace(error: &str) -> Option<Vec<String>> {
 
 /// Counts a word with digits as one character, so that the cut doesn't depend on the length of a number.
 fn masked_part(text: &str, ellipsis: &str, mut keeps: impl FnMut(&str) -> bool) -> String {
-    let is_in_word = |letter: &char| letter.is_alphanumeric() || matches!(letter, '_' | '-');
-    let mut letters = without_escapes(text).peekable();
+    let is_in_word =
+        |character: &char| character.is_alphanumeric() || matches!(character, '_' | '-');
+    let mut characters = without_escapes(text).peekable();
     let mut pattern = String::new();
     let mut left = CHARACTERS_MAX;
     let mut is_cut = false;
 
-    while left > 0 && letters.peek().is_some() {
-        let word: String = std::iter::from_fn(|| letters.next_if(is_in_word)).collect();
+    while left > 0 && characters.peek().is_some() {
+        let word: String = std::iter::from_fn(|| characters.next_if(is_in_word)).collect();
         if word.is_empty() {
-            pattern.extend(letters.next());
+            pattern.extend(characters.next());
             left -= 1;
-        } else if word.contains(|letter: char| letter.is_ascii_digit()) {
+        } else if word.contains(|character: char| character.is_ascii_digit()) {
             pattern.push_str(if keeps(&word) { &word } else { "#" });
             left -= 1;
         } else {
@@ -100,7 +101,7 @@ fn masked_part(text: &str, ellipsis: &str, mut keeps: impl FnMut(&str) -> bool) 
     }
 
     pattern.truncate(pattern.trim_end().len());
-    if is_cut || letters.next().is_some() {
+    if is_cut || characters.next().is_some() {
         pattern.push_str(ellipsis);
     }
     pattern
@@ -108,7 +109,7 @@ fn masked_part(text: &str, ellipsis: &str, mut keeps: impl FnMut(&str) -> bool) 
 
 /// Returns a failed job's error, or the reason why the last worker lost the job.
 pub(crate) fn failure_of(job: &Job) -> Option<Arc<str>> {
-    let lost = || reason_of_loss(job.attempts.last()?.ended.as_ref()?.how);
+    let lost = || reason_of_loss(job.attempts.last()?.ended.as_ref()?.end);
     error_of(job).or_else(|| lost().map(Arc::from))
 }
 
@@ -150,7 +151,8 @@ impl ErrorGroup {
             return self.error.to_string();
         }
         let mut numbers = self.numbers.iter();
-        let keeps = |word: &str| numbers.next().is_some_and(|it| it.as_deref() == Some(word));
+        let keeps =
+            |word: &str| numbers.next().is_some_and(|number| number.as_deref() == Some(word));
         masked(&self.error, "…", keeps)
     }
 

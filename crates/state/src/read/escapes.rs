@@ -12,23 +12,23 @@ pub(crate) fn without_escapes(mut text: &str) -> impl Iterator<Item = char> {
         while let Some(rest) = after_sequence(text) {
             text = rest;
         }
-        let letter = text.chars().next()?;
-        text = &text[letter.len_utf8()..];
-        Some(letter)
+        let character = text.chars().next()?;
+        text = &text[character.len_utf8()..];
+        Some(character)
     })
 }
 
 /// Returns the text after the sequence at its start; `None` if it starts with no sequence.
 fn after_sequence(text: &str) -> Option<&str> {
-    let mut letters = text.chars();
-    let (first, rest) = (letters.next()?, letters.as_str());
+    let mut characters = text.chars();
+    let (first, rest) = (characters.next()?, characters.as_str());
     match first {
-        ESCAPE => Some(match letters.next() {
-            Some('[') => after_control(letters.as_str()),
-            Some(']' | 'P' | 'X' | '^' | '_') => after_string(letters.as_str()),
+        ESCAPE => Some(match characters.next() {
+            Some('[') => after_control(characters.as_str()),
+            Some(']' | 'P' | 'X' | '^' | '_') => after_string(characters.as_str()),
             _ => {
-                let rest = rest.trim_start_matches(|letter| matches!(letter, ' '..='/'));
-                rest.strip_prefix(|letter| matches!(letter, '0'..='~')).unwrap_or(rest)
+                let rest = rest.trim_start_matches(|character| matches!(character, ' '..='/'));
+                rest.strip_prefix(|character| matches!(character, '0'..='~')).unwrap_or(rest)
             }
         }),
         // The same sequences, begun by a single character.
@@ -37,8 +37,8 @@ fn after_sequence(text: &str) -> Option<&str> {
         '\\' => {
             let rest = SPELLINGS.iter().find_map(|spelling| text.strip_prefix(spelling))?;
             let rest = rest.strip_prefix('[')?;
-            let rest = rest.trim_start_matches(|letter| matches!(letter, '0'..=';' | '?'));
-            rest.strip_prefix(|letter: char| letter.is_ascii_alphabetic())
+            let rest = rest.trim_start_matches(|character| matches!(character, '0'..=';' | '?'));
+            rest.strip_prefix(|character: char| character.is_ascii_alphabetic())
         }
         _ => None,
     }
@@ -46,14 +46,14 @@ fn after_sequence(text: &str) -> Option<&str> {
 
 /// Skips the parameters and the final character of a control sequence, such as `1;31m`.
 fn after_control(text: &str) -> &str {
-    let rest = text.trim_start_matches(|letter| matches!(letter, ' '..='?'));
-    rest.strip_prefix(|letter| matches!(letter, '@'..='~')).unwrap_or(rest)
+    let rest = text.trim_start_matches(|character| matches!(character, ' '..='?'));
+    rest.strip_prefix(|character| matches!(character, '@'..='~')).unwrap_or(rest)
 }
 
 /// Skips a title, the address of a link or a similar string. A string without an end stays, because it may contain the
 /// message.
 fn after_string(text: &str) -> &str {
-    let end = text.trim_start_matches(|letter: char| !letter.is_control());
+    let end = text.trim_start_matches(|character: char| !character.is_control());
     end.strip_prefix(['\x07', '\u{9c}']).or_else(|| end.strip_prefix("\x1b\\")).unwrap_or(text)
 }
 

@@ -31,7 +31,7 @@ pub struct Filter {
     /// The queue.
     pub queue: Option<QueueName>,
     /// The queues that the caller may see, if it has only some.
-    pub reach: Option<QueueRestriction>,
+    pub restriction: Option<QueueRestriction>,
     /// The allowed states; if empty, all states.
     pub states: Vec<JobState>,
     /// The type of work.
@@ -178,7 +178,7 @@ impl State {
         {
             let is_wanted =
                 |state: &JobState| filter.states.is_empty() || filter.states.contains(state);
-            counts.extend(known.present().into_iter().filter(|(state, _)| is_wanted(state)));
+            counts.extend(known.nonzero().into_iter().filter(|(state, _)| is_wanted(state)));
             return None;
         }
         self.look_through(filter, after, usize::MAX, |job| {
@@ -190,8 +190,8 @@ impl State {
     /// dead-letter queue reset the attempts, so they don't count.
     fn is_retrying(&self, job: &Job) -> bool {
         let end = job.attempts.last().and_then(|attempt| attempt.ended.as_ref());
-        let has_failed =
-            job.attempts_used > 0 && end.is_some_and(|it| it.how != AttemptEnd::Released);
+        let has_failed = job.attempts_used > 0
+            && end.is_some_and(|attempt_outcome| attempt_outcome.end != AttemptEnd::Released);
         RETRYING_STATES.contains(&self.state_now(job))
             && (has_failed || job.workflow().failures().any(|error| error.retry_at.is_some()))
     }
@@ -199,9 +199,12 @@ impl State {
     /// The counts of the jobs that match all of the filter except its states; `None` if they require a search.
     fn known_counts(&self, filter: &Filter) -> Option<StateCounts> {
         let (queue, states) = (filter.queue.clone(), filter.states.clone());
-        let reach = filter.reach.clone().filter(|it| queue.as_ref().is_some_and(|own| it.has(own)));
+        let restriction = filter
+            .restriction
+            .clone()
+            .filter(|restriction| queue.as_ref().is_some_and(|own| restriction.has(own)));
         let is_paused = filter.is_paused;
-        if *filter != (Filter { queue, reach, states, is_paused, ..Filter::default() }) {
+        if *filter != (Filter { queue, restriction, states, is_paused, ..Filter::default() }) {
             return None;
         }
         let counts = &self.indexes.counts;
@@ -252,7 +255,7 @@ impl State {
             return Some(filter.ids.iter().filter_map(number).collect());
         }
         let is_leased = |state: &JobState| matches!(state, JobState::Claimed | JobState::Running);
-        let held = || self.indexes.holders.values();
+        let held = || self.indexes.jobs_by_holder.values();
         let is_enough = !filter.states.is_empty()
             && filter.states.iter().all(is_leased)
             && held().map(BTreeSet::len).sum::<usize>() <= INDEXED_MAX;
@@ -305,8 +308,8 @@ impl Filter {
     }
 
     fn has_queue(&self, queue: &QueueName) -> bool {
-        self.queue.as_ref().is_none_or(|wanted| wanted == queue)
-            && self.reach.as_ref().is_none_or(|reach| reach.has(queue))
+        self.queue.as_ref().is_none_or(|expected| expected == queue)
+            && self.restriction.as_ref().is_none_or(|restriction| restriction.has(queue))
     }
 
     /// Whether the filter can match any job that has left the state. Those are finished, and count as not paused.
@@ -341,7 +344,7 @@ impl Filter {
             && self.unchanged_since.is_none_or(|since| ended_at <= since)
             && self.error.as_ref().is_none_or(has_error)
             && self.error_group.is_none_or(|group| job.error_group() == Some(group))
-            && job.payload.bytes.here().is_some_and(|payload| self.is_in(payload))
+            && job.payload.bytes.inline_bytes().is_some_and(|payload| self.is_in(payload))
     }
 
     /// `false` if a packed job can't match. Most searches are for other jobs, and needn't unpack these.
@@ -393,9 +396,9 @@ impl Filter {
     }
 
     fn matches_wait(&self, job: &Job, state: &State) -> bool {
-        let Some(wanted) = &self.waiting_for else { return true };
+        let Some(name) = &self.waiting_for else { return true };
         let Some((wait, saved)) = job.current_wait().zip(job.saved()) else { return false };
-        let is_named = wanted.as_str() == Self::ANY_RECEIVE || *wanted == wait.name;
+        let is_named = name.as_str() == Self::ANY_RECEIVE || *name == wait.name;
         let is_receive = saved.workflow().receive(&wait.name).is_some();
         is_named && is_receive && state.state_now(job) == JobState::Scheduled
     }
@@ -413,7 +416,7 @@ impl Filter {
 
     /// Searches an error as the caller may see it. Otherwise, repeated searches could spell out a dependency of another queue.
     fn is_in_error(&self, text: &str, error: &str) -> bool {
-        let visible = if self.reach.is_some() { without_dependency(error) } else { error };
+        let visible = if self.restriction.is_some() { without_dependency(error) } else { error };
         contains(visible.as_bytes(), text)
     }
 

@@ -42,7 +42,7 @@ fn is_inherited(name: &str, value: &str) -> bool {
 
 impl Inheritance {
     /// Gives children the share and the tags that they don't set themselves, as far as they have room for tags.
-    pub fn pass_to(&self, children: &mut AddWithConditions) {
+    pub fn apply_to(&self, children: &mut AddWithConditions) {
         let tag_bytes: usize = self.tags.iter().map(|(name, value)| name.len() + value.len()).sum();
         let bytes = tag_bytes + self.share.as_ref().map_or(0, |share| share.as_str().len());
         let Some(fitting) = PAGE_BYTES_MAX.checked_div(bytes) else { return };

@@ -63,8 +63,8 @@ impl State {
     /// Compares the jobs with the most dependencies, by evenly spaced samples if they have very many in all. The numbers that it
     /// returns are exact.
     fn largest_dependencies(&self) -> Option<PinnedJobs> {
-        let widest = self.indexes.needed.widest().take(JOBS_MAX);
-        let jobs: Vec<_> = widest.map(|number| self.job_numbered(number)).collect();
+        let widest = self.indexes.dependent_counts.widest().take(JOBS_MAX);
+        let jobs: Vec<_> = widest.map(|number| self.job_by_number(number)).collect();
         let dependencies: usize = jobs.iter().map(|job| job.depends_on().len()).sum();
         let stride = dependencies.div_ceil(LOOKUPS_MAX);
         let largest = jobs.into_iter().max_by_key(|job| self.pins_of(job, stride).bytes())?;

@@ -341,54 +341,54 @@ impl State {
     pub fn attempt_origin(&self, id: &JobId, token: Token) -> Option<AttemptOrigin> {
         let FoundJobOrTombstone::Job(job) = self.find(id)? else { return None };
         let attempt = job.attempts.iter().find(|attempt| attempt.token == token);
-        let is_from_source = attempt.is_some_and(|it| !it.has(AttemptFlags::DEAD_LETTER));
+        let is_from_source = attempt.is_some_and(|attempt| !attempt.has(AttemptFlags::DEAD_LETTER));
         let source = job.dead_letter_of().filter(|_| is_from_source);
         Some(AttemptOrigin {
             number: job.number,
             added_at: job.added_at,
             state: job.state(),
             queue: source.unwrap_or(&job.attributes.queue).clone(),
-            attempt: attempt.map(AttemptView::of),
+            attempt: attempt.map(AttemptView::from_attempt),
         })
     }
 
     /// The jobs that a worker holds, the oldest lease first; at most `limit` of them.
     pub fn for_worker(&self, worker: &WorkerId, limit: usize) -> HeldJobs {
-        let shown = self.leased_by(worker).take(limit);
-        HeldJobs { count: self.held_by(worker), jobs: self.views(shown) }
+        let jobs = self.leased_by(worker).take(limit);
+        HeldJobs { count: self.held_by(worker), jobs: self.views(jobs) }
     }
 
     /// Like [`State::for_worker`], for all workers of this name.
     pub fn for_name(&self, name: &WorkerId, limit: usize) -> HeldJobs {
         let first_of = |worker| self.leased_by(worker).take(limit);
-        let mut shown: Vec<_> = self.holders_named(name).flat_map(first_of).collect();
-        shown.sort_by_key(|job| job.last_token());
-        let jobs = self.views(shown.into_iter().take(limit));
+        let mut output: Vec<_> = self.holders_named(name).flat_map(first_of).collect();
+        output.sort_by_key(|job| job.last_token());
+        let jobs = self.views(output.into_iter().take(limit));
         HeldJobs { count: self.holders_named(name).map(|worker| self.held_by(worker)).sum(), jobs }
     }
 
     /// The workers of this name that hold jobs.
     pub fn holders_named(&self, name: &WorkerId) -> impl Iterator<Item = &WorkerId> + use<'_> {
-        self.indexes.holders.range(name.namesakes()).map(|(worker, _)| worker)
+        self.indexes.jobs_by_holder.range(name.range_with_same_name()).map(|(worker, _)| worker)
     }
 
     /// The number of jobs that a worker holds.
     pub(crate) fn held_by(&self, worker: &WorkerId) -> usize {
-        self.indexes.holders.get(worker).map_or(0, |grants| self.count_leased(grants))
+        self.indexes.jobs_by_holder.get(worker).map_or(0, |grants| self.count_leased(grants))
     }
 
     /// Counts the grants that are still leased. The jobs of a purge that aren't cleared yet don't count.
     pub(crate) fn count_leased(&self, grants: &BTreeSet<(Token, JobNumber)>) -> usize {
-        if self.indexes.bounds.purging.is_empty() {
+        if self.indexes.limited_queues.purging.is_empty() {
             return grants.len();
         }
-        let jobs = grants.iter().map(|(_, number)| self.job_numbered(*number));
+        let jobs = grants.iter().map(|(_, number)| self.job_by_number(*number));
         jobs.filter(|job| self.purged_as(job).is_none()).count()
     }
 
     fn leased_by(&self, worker: &WorkerId) -> impl Iterator<Item = JobRef<'_>> {
-        let leased = self.indexes.holders.get(worker).into_iter().flatten();
-        let leased = leased.map(|(_, number)| self.job_numbered(*number));
+        let leased = self.indexes.jobs_by_holder.get(worker).into_iter().flatten();
+        let leased = leased.map(|(_, number)| self.job_by_number(*number));
         leased.filter(|job| self.purged_as(job).is_none())
     }
 
@@ -457,12 +457,14 @@ impl State {
         let Some(FoundJobOrTombstone::Job(job)) = self.find(id) else { return None };
         let named = job.relations().into_iter().flat_map(|relations| &relations.depends_on);
         let known = named.filter_map(|id| {
-            let kept = self.dependency_of(&job, id)?;
-            let queue = kept.queue().cloned();
-            let state = self.state_for_dependents(&kept);
-            let result = match kept {
+            let found = self.dependency_of(&job, id)?;
+            let queue = found.queue().cloned();
+            let state = self.state_for_dependents(&found);
+            let result = match found {
                 _ if state == JobState::Failed => None,
-                FoundJobOrTombstone::Job(job) => job.report().and_then(|it| it.result.clone()),
+                FoundJobOrTombstone::Job(job) => {
+                    job.output().and_then(|worker_output| worker_output.result.clone())
+                }
                 FoundJobOrTombstone::Tombstone(number, _) => self.result_of(number),
             };
             Some(DependencyView { id: id.clone(), state, queue, result })
@@ -478,7 +480,7 @@ impl State {
 
     /// The dependencies of all unfinished jobs that have many, added up. Ending a job visits each of its dependencies. Costs O(1).
     pub fn wide_dependency_count(&self) -> usize {
-        self.indexes.needed.wide_total
+        self.indexes.dependent_counts.wide_total
     }
 
     /// Whether a job's dependency has left the state without having completed.
@@ -489,16 +491,16 @@ impl State {
     /// Whether a job runs by itself only if all of its dependencies have completed.
     pub fn needs_all_dependencies(&self, id: &JobId) -> bool {
         let Some(FoundJobOrTombstone::Job(job)) = self.find(id) else { return false };
-        job.some_of_dependencies().is_none()
-            && job
-                .relations()
-                .is_some_and(|it| it.on_dependency_failure == OnDependencyFailure::Fail)
+        job.depends_min_progress().is_none()
+            && job.relations().is_some_and(|job_relations| {
+                job_relations.on_dependency_failure == OnDependencyFailure::Fail
+            })
     }
 
     /// Returns the outline of a job. `None` if the id is unknown, or no longer known.
     pub fn outline(&self, id: &JobId) -> Option<JobOutline> {
         Some(match self.find(id)? {
-            FoundJobOrTombstone::Job(job) => JobOutline::of(&job),
+            FoundJobOrTombstone::Job(job) => JobOutline::from_job(&job),
             FoundJobOrTombstone::Tombstone(_, tombstone) => {
                 let state = tombstone.state();
                 JobOutline { id: tombstone.id, state, queue: tombstone.queue, finished_at: None }
@@ -514,8 +516,8 @@ impl State {
 
     /// Returns the jobs that still wait for this job. The jobs of a purge that aren't cleared yet are among them, as cancelled.
     pub fn dependents(&self, id: &JobId) -> impl Iterator<Item = JobOutline> + use<'_> {
-        let numbers = self.indexes.dependents.of(id);
-        numbers.map(|number| JobOutline::of(&self.current(self.job_numbered(number))))
+        let numbers = self.indexes.dependents.get(id);
+        numbers.map(|number| JobOutline::from_job(&self.current(self.job_by_number(number))))
     }
 
     /// Returns when the failed jobs of a queue ended. `None` if it has none. Exact up to 32 jobs; beyond that, it checks only
@@ -526,14 +528,15 @@ impl State {
         let newest = failed.descending().take(FAILURES_OF_QUEUE);
         let latest = self.indexes.timers.failed().take(FAILURES_OF_ALL).map(|number| number.0);
         let latest = latest.filter(|number| failed.contains(*number)).take(1);
-        let jobs = oldest.chain(newest).chain(latest).map(|it| self.job_numbered(JobNumber(it)));
+        let jobs =
+            oldest.chain(newest).chain(latest).map(|oldest| self.job_by_number(JobNumber(oldest)));
         let ends: Vec<WallMs> = jobs.filter_map(|job| finished_at(&job)).collect();
         Some(FailureTimes { first: *ends.iter().min()?, last: *ends.iter().max()? })
     }
 
     /// The result of a job that left before the end of its retention, as long as the result is kept.
     pub(super) fn result_of(&self, tombstone: TombstoneNumber) -> Option<Bytes> {
-        self.remains.get(&tombstone)?.result.clone()
+        self.retained_results.get(&tombstone)?.result.clone()
     }
 
     /// Returns finished jobs that are still in the state and have one of these states, the newest first; at most `limit`.
@@ -545,13 +548,15 @@ impl State {
     /// Like [`State::history`], for a caller that may see only some queues.
     pub fn history_within(
         &self,
-        reach: Option<&crate::QueueRestriction>,
+        restriction: Option<&crate::QueueRestriction>,
         states: &[JobState],
         limit: usize,
     ) -> Vec<JobView> {
         let ended = self.indexes.timers.ended().take(HISTORY_MAX);
         let jobs = ended.filter_map(|number| self.jobs.stored(number));
-        let jobs = jobs.filter(|job| reach.is_none_or(|reach| reach.has(&job.attributes().queue)));
+        let jobs = jobs.filter(|job| {
+            restriction.is_none_or(|restriction| restriction.has(&job.attributes().queue))
+        });
         let fitting = jobs.filter(|job| states.is_empty() || states.contains(&job.state()));
         self.views(fitting.take(limit).map(StoredJob::unpack))
     }
@@ -574,15 +579,15 @@ impl State {
     /// Like [`State::queues_after`], for a caller that may have only some queues. Checks the names of the others too.
     pub fn queues_within(
         &self,
-        reach: Option<&crate::QueueRestriction>,
+        restriction: Option<&crate::QueueRestriction>,
         after: Option<&QueueName>,
         limit: usize,
     ) -> Vec<QueueView> {
         let first = after.map_or(Bound::Unbounded, Bound::Excluded);
         let records =
             self.queues.range::<_, QueueName>((first, Bound::Unbounded)).map(|(_, record)| record);
-        let existing =
-            records.filter(|record| record.exists && reach.is_none_or(|own| own.has(&record.name)));
+        let existing = records
+            .filter(|record| record.exists && restriction.is_none_or(|own| own.has(&record.name)));
         existing.take(limit).map(|record| self.queue_view(record)).collect()
     }
 
@@ -607,7 +612,7 @@ impl State {
     fn counted(&self, record: &QueueRecord) -> QueueCountsView {
         let counts = self.indexes.counts.queues.get(&record.name);
         let oldest = counts.and_then(|counts| counts.unfinished.first_pending());
-        let oldest = oldest.map(|number| self.job_numbered(number));
+        let oldest = oldest.map(|number| self.job_by_number(number));
         let by_state = counts.map_or_else(StateCounts::default, |counts| counts.by_state);
         QueueCountsView {
             by_state,
@@ -619,7 +624,10 @@ impl State {
 
     /// Shows a job as it is stored. If a purge covers the job, the caller must pass [`State::current`].
     fn view(&self, job: &Job) -> JobView {
-        JobView { max_attempts: self.shown_attempt_limit(job), ..Self::view_at(self.clock, job) }
+        JobView {
+            max_attempts: self.displayed_attempt_limit(job),
+            ..Self::view_at(self.clock, job)
+        }
     }
 
     /// Shows a job at this cluster clock, which affects only the lease.
@@ -629,7 +637,7 @@ impl State {
             token: lease.token,
             lease_expires_in_ms: lease.remaining_ms(clock),
         });
-        let report = job.report();
+        let report = job.output();
         JobView {
             number: job.number,
             id: job.id.clone(),
@@ -643,7 +651,7 @@ impl State {
             max_attempts: job.attributes.max_attempts,
             attempts_used: job.attempts_used,
             attempts_lost: job.attempts_lost,
-            attempts: job.attempts.iter().map(AttemptView::of).collect(),
+            attempts: job.attempts.iter().map(AttemptView::from_attempt).collect(),
             depends_on: job
                 .relations()
                 .map_or_else(Vec::new, |relations| relations.depends_on.to_vec()),
@@ -655,7 +663,7 @@ impl State {
             run_at: job.phase.run_at(),
             lease,
             finished_at: finished_at(job),
-            conditions: job.conditional().map(ConditionState::conditions).unwrap_or_default(),
+            conditions: job.conditions().map(ConditionState::conditions).unwrap_or_default(),
             edits: job.edits().to_vec(),
             dead_letter_of: job.dead_letter_of().cloned(),
             waiting_for: job.current_wait().map(|wait| wait.name.clone()),
@@ -669,7 +677,7 @@ impl Totals {
     pub fn add(&mut self, page: TotalsPage) -> usize {
         let len = page.types.len().max(page.queues.len());
         self.total = page.by_state.total();
-        self.by_status = page.by_state.present();
+        self.by_status = page.by_state.nonzero();
         self.tombstones = page.tombstones;
         self.by_type.extend(page.types);
         self.queues.extend(page.queues.into_iter().map(|(name, queue)| (name, queue.totals())));
@@ -681,7 +689,7 @@ impl QueueCountsView {
     fn totals(self) -> QueueTotals {
         let Self { by_state, oldest_pending, is_paused, demand } = self;
         QueueTotals {
-            by_status: by_state.present(),
+            by_status: by_state.nonzero(),
             unfinished: by_state.unfinished(),
             oldest_pending,
             is_paused,
@@ -731,7 +739,7 @@ impl JobState {
 }
 
 impl JobOutline {
-    fn of(job: &Job) -> Self {
+    fn from_job(job: &Job) -> Self {
         Self {
             id: job.id.clone(),
             state: job.state(),
@@ -742,7 +750,7 @@ impl JobOutline {
 }
 
 impl AttemptView {
-    fn of(attempt: &Attempt) -> Self {
+    fn from_attempt(attempt: &Attempt) -> Self {
         let ended = attempt.ended.as_ref();
         Self {
             attempt: attempt.number,
@@ -750,7 +758,7 @@ impl AttemptView {
             worker: attempt.worker.clone(),
             claimed_at: attempt.claimed_at,
             ended_at: ended.map(|ended| ended.at),
-            end: ended.map(|ended| ended.how),
+            end: ended.map(|ended| ended.end),
             error: ended.and_then(|ended| ended.error.clone()),
         }
     }
@@ -765,7 +773,7 @@ fn finished_at(job: &Job) -> Option<WallMs> {
 
 /// Why the job failed without an attempt; otherwise the error of its last failed attempt.
 pub(crate) fn error_of(job: &Job) -> Option<Arc<str>> {
-    if let Some(failure) = job.report().and_then(|report| report.failure.clone()) {
+    if let Some(failure) = job.output().and_then(|report| report.failure.clone()) {
         return Some(failure);
     }
     if job.has_unsaved_outcomes() && job.state() == JobState::Failed {
@@ -777,5 +785,5 @@ pub(crate) fn error_of(job: &Job) -> Option<Arc<str>> {
         return Some("superseded by a newer job with the same unique key".into());
     }
     let ended = job.attempts.iter().rev().filter_map(|attempt| attempt.ended.as_ref());
-    ended.filter(|ended| ended.how != AttemptEnd::Released).find_map(|ended| ended.error.clone())
+    ended.filter(|ended| ended.end != AttemptEnd::Released).find_map(|ended| ended.error.clone())
 }

@@ -119,7 +119,8 @@ impl SavedView {
 
     /// The name of the wait whose last release ended this attempt, and whether it is a sleep.
     pub fn wait_after(&self, token: Token) -> Option<(&StepName, bool)> {
-        let wait = self.history.as_ref()?.waits.iter().rfind(|it| it.released == Some(token))?;
+        let wait =
+            self.history.as_ref()?.waits.iter().rfind(|wait| wait.released == Some(token))?;
         Some((&wait.name, wait.is_sleep))
     }
 
@@ -165,17 +166,18 @@ impl SavedView {
 
     /// The steps that have started and have no outcome: they run now, were interrupted, or a retry has forgotten their errors.
     pub fn started(&self) -> impl Iterator<Item = &StepName> {
-        self.workflow().errors.iter().filter(|it| it.attempt == 0).map(|it| &it.name)
+        self.workflow().errors.iter().filter(|error| error.attempt == 0).map(|error| &error.name)
     }
 
     /// The values and final errors of steps, and the waits that were read, in the order in which the job got them.
     pub fn order(&self) -> Vec<(OutcomeKind, &StepName)> {
-        let values = self.steps().iter().map(|it| (it.sequence, OutcomeKind::Step, &it.name));
-        let errors = self.workflow().errors.iter().filter(|it| it.retry_at.is_none());
-        let waits = self.saved.iter().flat_map(|saved| &saved.waits).filter(|it| it.is_read);
+        let values =
+            self.steps().iter().map(|value| (value.sequence, OutcomeKind::Step, &value.name));
+        let errors = self.workflow().errors.iter().filter(|error| error.retry_at.is_none());
+        let waits = self.saved.iter().flat_map(|saved| &saved.waits).filter(|wait| wait.is_read);
         let mut order: Vec<_> = values
-            .chain(errors.map(|it| (it.sequence, OutcomeKind::Step, &it.name)))
-            .chain(waits.map(|it| (it.sequence, OutcomeKind::Wait, &it.name)))
+            .chain(errors.map(|error| (error.sequence, OutcomeKind::Step, &error.name)))
+            .chain(waits.map(|wait| (wait.sequence, OutcomeKind::Wait, &wait.name)))
             .collect();
         order.sort_by_key(|(sequence, ..)| *sequence);
         order.into_iter().map(|(_, kind, name)| (kind, name)).collect()
@@ -185,30 +187,33 @@ impl SavedView {
     pub fn optional(&self) -> Vec<(OutcomeKind, &StepName)> {
         let Some(saved) = &self.saved else { return Vec::new() };
         let follows = |sequence| saved.is_optional(sequence);
-        let signals: BTreeSet<_> = self.signals().iter().map(|it| &it.name).collect();
-        let values = saved.steps.iter().map(|it| (it.sequence, &it.name));
-        let errors = saved.workflow().errors.iter().map(|it| (it.sequence, &it.name));
-        let steps = values.chain(errors).filter(|it| follows(it.0));
-        let waits = saved.waits.iter().filter(|it| {
-            follows(it.sequence) || it.deadline.is_none() && signals.contains(&it.name)
+        let signals: BTreeSet<_> = self.signals().iter().map(|value| &value.name).collect();
+        let values = saved.steps.iter().map(|value| (value.sequence, &value.name));
+        let errors = saved.workflow().errors.iter().map(|error| (error.sequence, &error.name));
+        let steps = values.chain(errors).filter(|entry| follows(entry.0));
+        let waits = saved.waits.iter().filter(|wait| {
+            follows(wait.sequence) || wait.deadline.is_none() && signals.contains(&wait.name)
         });
-        let waits = waits.map(|it| (OutcomeKind::Wait, &it.name));
-        steps.map(|it| (OutcomeKind::Step, it.1)).chain(waits).collect()
+        let waits = waits.map(|wait| (OutcomeKind::Wait, &wait.name));
+        steps.map(|entry| (OutcomeKind::Step, entry.1)).chain(waits).collect()
     }
 
     /// The waits and signals, oldest first.
     pub fn waits(&self) -> impl Iterator<Item = WaitView<'_>> {
         let workflow = self.workflow();
-        let messages = workflow.receives.iter().filter_map(|it| {
-            it.message.as_ref().map(|message| (&it.name, (&*message.value, Some(&message.topic))))
+        let messages = workflow.receives.iter().filter_map(|receive| {
+            receive
+                .message
+                .as_ref()
+                .map(|message| (&receive.name, (&*message.value, Some(&message.topic))))
         });
         let values: BTreeMap<_, _> = self
             .signals()
             .iter()
-            .map(|it| (&it.name, (&*it.value, None)))
+            .map(|value| (&value.name, (&*value.value, None)))
             .chain(messages)
             .collect();
-        let mut sets = self.family.iter().flat_map(|it| it.live()).peekable();
+        let mut sets = self.family.iter().flat_map(|family| family.live()).peekable();
         self.saved.iter().flat_map(|saved| &saved.waits).map(move |wait| {
             let status = wait.status(self.now.0);
             let until =
@@ -268,7 +273,7 @@ impl State {
     /// The number of stopped workflows, and the oldest `limit` of them.
     pub fn stopped_jobs(&self, limit: usize) -> (usize, Vec<StoppedJob>) {
         let oldest = self.stops.iter().take(limit).map(|(number, stop)| {
-            let job = self.job_numbered(*number);
+            let job = self.job_by_number(*number);
             StoppedJob {
                 job: job.id.clone(),
                 queue: job.attributes.queue.clone(),
@@ -279,7 +284,7 @@ impl State {
     }
 
     /// Checks that this token holds its job.
-    pub fn check_lease(&self, holding: &LeaseRef) -> Result<(), Rejection> {
-        self.leased_job(holding).map(drop)
+    pub fn check_lease(&self, lease: &LeaseRef) -> Result<(), Rejection> {
+        self.leased_job(lease).map(drop)
     }
 }

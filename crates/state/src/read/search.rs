@@ -12,7 +12,7 @@ pub(super) fn payload_contains(payload: &[u8], part: &str) -> bool {
         fields.into_iter().all(has_value)
     };
     contains(payload, part)
-        || field(part).is_some_and(|it| contains(payload, it.0))
+        || field(part).is_some_and(|entry| contains(payload, entry.0))
             && has_fields(fields(&part.to_lowercase()))
 }
 
@@ -41,15 +41,15 @@ fn field(text: &str) -> Option<(&str, &str)> {
     let name = key.trim().trim_matches('"');
     let is_name = !name.is_empty() && !name.contains([',', '"']);
     let is_field = value.starts_with('=') || value.starts_with(": ") || key.ends_with('"');
-    Some((name, value[1..].trim())).filter(|it| is_name && is_field && !it.1.is_empty())
+    Some((name, value[1..].trim())).filter(|entry| is_name && is_field && !entry.1.is_empty())
 }
 
 /// Splits a list of fields.
 fn fields(mut text: &str) -> Vec<(&str, &str)> {
     let mut fields = Vec::new();
     while let Some((key, rest)) = field(text) {
-        let next = rest.match_indices(", ").find(|it| field(&rest[it.0 + 2..]).is_some());
-        let (value, after) = rest.split_at(next.map_or(rest.len(), |it| it.0));
+        let next = rest.match_indices(", ").find(|entry| field(&rest[entry.0 + 2..]).is_some());
+        let (value, after) = rest.split_at(next.map_or(rest.len(), |entry| entry.0));
         fields.push((key, value));
         text = after.trim_start_matches(", ");
     }

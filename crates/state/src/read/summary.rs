@@ -48,22 +48,31 @@ impl State {
 
             summary.dependents.remove(&job.number);
             if matches!(action, BulkAction::Cancel | BulkAction::Discard) {
-                self.note_dependents(job, filter, summary);
+                self.record_dependents(job, filter, summary);
             }
         })
     }
 
     /// Whether a bulk action would skip this job, because it would change a queue that the filter's caller may not see.
-    pub fn reaches_beyond(&self, filter: &Filter, job: JobNumber, action: &BulkAction) -> bool {
-        self.jobs.contains_key(job) && !self.is_within(filter.reach.as_ref(), job, action)
+    pub fn affects_foreign_queue(
+        &self,
+        filter: &Filter,
+        job: JobNumber,
+        action: &BulkAction,
+    ) -> bool {
+        self.jobs.contains_key(job) && !self.is_within(filter.restriction.as_ref(), job, action)
     }
 
-    fn note_dependents(&self, job: &Job, filter: &Filter, summary: &mut BulkSummary) {
+    fn record_dependents(&self, job: &Job, filter: &Filter, summary: &mut BulkSummary) {
         let visits_left = DEPENDENTS_VISITED_MAX - summary.visited_dependents;
-        for number in self.indexes.dependents.of(&job.id).take(visits_left) {
+        for number in self.indexes.dependents.get(&job.id).take(visits_left) {
             summary.visited_dependents += 1;
-            let dependent = self.job_numbered(number);
-            if filter.reach.as_ref().is_none_or(|reach| reach.has(&dependent.attributes.queue)) {
+            let dependent = self.job_by_number(number);
+            if filter
+                .restriction
+                .as_ref()
+                .is_none_or(|restriction| restriction.has(&dependent.attributes.queue))
+            {
                 summary.dependents.insert(number, dependent.id.clone());
             }
         }
@@ -79,7 +88,13 @@ impl State {
             BulkAction::Retry | BulkAction::RetryIgnoringDependencies | BulkAction::MoveBack => {
                 let reopened = sets.filter(|set| set.is_reopened_after(job.last_token()));
                 let counts = reopened.map(|set| &set.counts);
-                counts.map(|it| u64::from(it.failed + it.cancelled + it.expired)).sum()
+                counts
+                    .map(|child_counts| {
+                        u64::from(
+                            child_counts.failed + child_counts.cancelled + child_counts.expired,
+                        )
+                    })
+                    .sum()
             }
             BulkAction::Change(_) => 0,
         }

@@ -3,10 +3,10 @@
 /// Returns the error's type and message, its root cause if the trace names one, and the innermost frame. `None` without a trace.
 pub(super) fn identifying_parts(error: &str) -> Option<Vec<String>> {
     let lines: Vec<&str> = error.lines().map(without_margin).collect();
-    let (message, frame) = of_python(&lines)
-        .or_else(|| of_rust(&lines))
-        .or_else(|| of_go(&lines))
-        .or_else(|| of_node_or_java(&lines))?;
+    let (message, frame) = parse_python(&lines)
+        .or_else(|| parse_rust(&lines))
+        .or_else(|| parse_go(&lines))
+        .or_else(|| parse_node_or_java(&lines))?;
 
     let cause = root_cause(&lines).map(|line| line.trim().to_owned());
     Some([Some(message), cause, Some(frame.trim().to_owned())].into_iter().flatten().collect())
@@ -41,7 +41,7 @@ fn root_cause<'a>(lines: &[&'a str]) -> Option<&'a str> {
 }
 
 /// The interpreter prints the exception after the frames. The Python client puts it before them.
-fn of_python<'a>(lines: &[&'a str]) -> Option<(String, &'a str)> {
+fn parse_python<'a>(lines: &[&'a str]) -> Option<(String, &'a str)> {
     let is_frame = |line: &&str| line.starts_with("  File \"") && line.contains("\", line ");
     let outermost = lines.iter().position(is_frame)?;
     let innermost = lines.iter().rposition(is_frame)?;
@@ -59,7 +59,7 @@ fn of_python<'a>(lines: &[&'a str]) -> Option<(String, &'a str)> {
 }
 
 /// `thread 'main' panicked at src/main.rs:2:5:`, and the message in the next line.
-fn of_rust<'a>(lines: &[&'a str]) -> Option<(String, &'a str)> {
+fn parse_rust<'a>(lines: &[&'a str]) -> Option<(String, &'a str)> {
     let at = lines.iter().position(|line| line.contains(" panicked at "))?;
     let (_, location) = lines[at].split_once(" panicked ")?;
     let message = lines.get(at + 1)?;
@@ -67,7 +67,7 @@ fn of_rust<'a>(lines: &[&'a str]) -> Option<(String, &'a str)> {
 }
 
 /// A frame has two lines: the function with its arguments, and the indented file.
-fn of_go<'a>(lines: &[&'a str]) -> Option<(String, &'a str)> {
+fn parse_go<'a>(lines: &[&'a str]) -> Option<(String, &'a str)> {
     let frames =
         lines.array_windows().filter(|[_, file]| file.starts_with('\t') && file.contains(".go:"));
     let functions: Vec<&str> =
@@ -86,7 +86,7 @@ fn of_go<'a>(lines: &[&'a str]) -> Option<(String, &'a str)> {
 }
 
 /// The message precedes the frames, of which the innermost comes first. Each cause follows with its own frames.
-fn of_node_or_java<'a>(lines: &[&'a str]) -> Option<(String, &'a str)> {
+fn parse_node_or_java<'a>(lines: &[&'a str]) -> Option<(String, &'a str)> {
     let is_frame = |line: &&str| is_indented(line) && line.trim_start().starts_with("at ");
     let first = lines.iter().position(is_frame)?;
     let last_cause = lines.iter().rposition(|line| is_cause(line)).unwrap_or(0);

@@ -188,7 +188,7 @@ impl State {
     /// The numbers of unfinished jobs, of failed jobs, and of all jobs that were ever added.
     pub fn backlog(&self) -> (u64, u64, u64) {
         let counts = &self.indexes.counts.by_state;
-        (counts.unfinished(), counts.of(crate::JobState::Failed), self.next_job.0)
+        (counts.unfinished(), counts.get(crate::JobState::Failed), self.next_job.0)
     }
 
     /// By how much [`State::weight`] grows if every job that has had no attempt fails in a shortage, bytes. Costs O(1).
@@ -216,25 +216,25 @@ impl State {
 
     /// An upper bound of the lanes and queues that a claim visits once, whatever its number of jobs. Costs O(1).
     pub fn lanes_per_claim(&self) -> usize {
-        let Indexes { ready, counts, bounds, .. } = &*self.indexes;
-        let reorders = ready.has_shares() || !bounds.on_grants.is_empty();
+        let Indexes { ready, counts, limited_queues, .. } = &*self.indexes;
+        let reorders = ready.has_shares() || !limited_queues.on_grants.is_empty();
         ready.sharing().len() + if reorders { counts.by_type.len() } else { 0 }
     }
 
     /// The same bound for one claim, without the queues that it can't get jobs from. Costs one step per queue that it names.
     pub fn lanes_of_claim(&self, claim: &Claim) -> usize {
-        let Indexes { ready, bounds, .. } = &*self.indexes;
+        let Indexes { ready, limited_queues, .. } = &*self.indexes;
         let lanes = |queue: &QueueName| ready.lanes_bytes_of(queue) / LANE_BYTES;
         let own = if !claim.queues.is_empty() {
             let reorders = |queue: &&QueueName| {
-                ready.sharing().contains(*queue) || bounds.on_grants.contains(*queue)
+                ready.sharing().contains(*queue) || limited_queues.on_grants.contains(*queue)
             };
             claim.queues.iter().filter(reorders).map(lanes).sum()
-        } else if ready.sharing().len() + bounds.on_grants.len() <= QUEUES_COUNTED_MAX {
+        } else if ready.sharing().len() + limited_queues.on_grants.len() <= QUEUES_COUNTED_MAX {
             ready
                 .sharing()
                 .iter()
-                .chain(&bounds.on_grants)
+                .chain(&limited_queues.on_grants)
                 .map(|queue| if ready.is_private(queue) { 1 } else { lanes(queue) })
                 .sum()
         } else {
@@ -272,10 +272,10 @@ impl Indexes {
             + self.ready.lanes_bytes()
             + GROUP_BYTES * self.groups.len()
             + UNMET_DEPENDENCY_BYTES * self.dependents.len()
-            + NEEDED_JOB_BYTES * self.needed.len()
+            + NEEDED_JOB_BYTES * self.dependent_counts.len()
             + LIVE_CHILD_BYTES * self.children.rows.len()
             + SCHEDULE_UNDER_WAY_BYTES * self.unfinished_runs.len()
-            + HOLDER_BYTES * (self.holders.len() + self.sessions.len())
+            + HOLDER_BYTES * (self.jobs_by_holder.len() + self.sessions.len())
             + LOAD_BYTES * self.loads.len()
             + UNIQUE_JOB_BYTES * self.uniques.len()
             + SHARE_BYTES * (busy_shares + self.ready.closed_shares_len())
@@ -291,7 +291,7 @@ pub(crate) trait EstimateFootprint {
 impl EstimateFootprint for Job {
     #[inline]
     fn weigh(&self) -> StateFootprint {
-        let payload = self.payload.here().map_or(STORED_PAYLOAD, |bytes| text(bytes.len()));
+        let payload = self.payload.inline_bytes().map_or(STORED_PAYLOAD, |bytes| text(bytes.len()));
         let mut size = JOB + text(self.id.as_str().len()) + payload;
         if self.phase.kept_delay().is_some() {
             size += KEPT_DELAY;
@@ -299,11 +299,11 @@ impl EstimateFootprint for Job {
         for attempt in &self.attempts {
             size += attempt.weigh();
         }
-        if let Some(extras) = &self.extras {
+        if let Some(extras) = &self.optional_fields {
             size += extras.weigh();
         }
 
-        if let Some(packable) = PackableJob::of(self) {
+        if let Some(packable) = PackableJob::from_job(self) {
             size.memory = PACKED_JOB_BYTES + packable.text_bytes();
         }
         size
@@ -329,7 +329,7 @@ impl EstimateFootprint for Attempt {
             return SHORT_ATTEMPT;
         }
         let error = self.ended.as_ref().and_then(|ended| ended.error.as_deref());
-        let names = self.worker.whole().len() + self.request_id.as_str().len();
+        let names = self.worker.stored_text().len() + self.request_id.as_str().len();
         ATTEMPT + text(names + error.map_or(0, str::len))
     }
 }
@@ -349,8 +349,8 @@ impl EstimateFootprint for OptionalFields {
             size += WAITING_SINCE;
         }
         size + self.relations.as_deref().map(JobRelations::weigh).unwrap_or_default()
-            + self.report.as_deref().map(WorkerOutput::weigh).unwrap_or_default()
-            + self.conditional.as_deref().map(ConditionState::weigh).unwrap_or_default()
+            + self.output.as_deref().map(WorkerOutput::weigh).unwrap_or_default()
+            + self.conditions.as_deref().map(ConditionState::weigh).unwrap_or_default()
     }
 }
 
@@ -368,11 +368,12 @@ impl EstimateFootprint for WorkerOutput {
     fn weigh(&self) -> StateFootprint {
         let reported = [&self.progress, &self.result].into_iter().flatten().map(bytes::Bytes::len);
         let failure = self.failure.as_deref().map_or(0, str::len);
-        let then = self.then.values().map(|then| THEN + then.iter().map(AddedJob::weigh).sum());
+        let then =
+            self.follow_ups.values().map(|then| THEN + then.iter().map(AddedJob::weigh).sum());
         let holds = self
             .holds
             .as_ref()
-            .map(|it| HOLDS + it.saved.as_deref().map(SavedState::weigh).unwrap_or_default());
+            .map(|holds| HOLDS + holds.saved.as_deref().map(SavedState::weigh).unwrap_or_default());
         REPORT + holds.unwrap_or_default() + text(reported.sum::<usize>() + failure) + then.sum()
     }
 }
@@ -394,7 +395,8 @@ impl EstimateFootprint for WorkflowState {
         WORKFLOW
             + STEP_ERROR * self.errors.len()
             + RECEIVE * self.receives.len()
-            + READ_MESSAGE * self.receives.iter().filter(|it| it.message.is_some()).count()
+            + READ_MESSAGE
+                * self.receives.iter().filter(|receive| receive.message.is_some()).count()
             + MESSAGE * self.messages.len()
             + MESSAGE_KEY * self.keys.len()
             + LISTED * self.awaited_topics().len()
@@ -487,7 +489,7 @@ impl EstimateFootprint for Needs {
 
 impl EstimateFootprint for Edit {
     fn weigh(&self) -> StateFootprint {
-        let each = self.what.iter().map(|edited| match edited {
+        let each = self.fields.iter().map(|edited| match edited {
             EditedField::Queue(queue) => EDITED + texts([queue.as_str()]),
             _ => EDITED,
         });
@@ -497,10 +499,9 @@ impl EstimateFootprint for Edit {
 
 impl EstimateFootprint for SharedAttributes {
     fn weigh(&self) -> StateFootprint {
-        let marks = self
-            .marks
-            .as_ref()
-            .map(|it| MARKS + texts(it.dead_letter_of.as_ref().map(QueueName::as_str)));
+        let marks = self.marks.as_ref().map(|job_marks| {
+            MARKS + texts(job_marks.dead_letter_of.as_ref().map(QueueName::as_str))
+        });
         ATTRIBUTES
             + marks.unwrap_or_default()
             + texts([self.queue.as_str(), self.work_type.as_str(), &self.content_type])
@@ -510,7 +511,7 @@ impl EstimateFootprint for SharedAttributes {
 impl EstimateFootprint for RetainedResult {
     fn weigh(&self) -> StateFootprint {
         let result = self.result.as_ref().map_or(0, bytes::Bytes::len);
-        REMAINS + text(result) + self.then.iter().map(AddedJob::weigh).sum()
+        REMAINS + text(result) + self.follow_ups.iter().map(AddedJob::weigh).sum()
     }
 }
 
@@ -561,22 +562,24 @@ impl EstimateFootprint for (&MergedId, &MergedAdd) {
             MergedId::Job(id) => id.as_str(),
             MergedId::Key(queue, _) => queue.as_str(),
         };
-        MERGED + texts([name]) + self.1.answer.weigh()
+        MERGED + texts([name]) + self.1.reply.weigh()
     }
 }
 
 impl EstimateFootprint for WorkerRecord {
     fn weigh(&self) -> StateFootprint {
         let record = if self.has_announced() { ANNOUNCED_WORKER } else { WORKER };
-        record + texts([self.id.whole()]) + self.labels.weigh()
+        record + texts([self.id.stored_text()]) + self.labels.weigh()
     }
 }
 
 impl EstimateFootprint for OperationRecord {
     fn weigh(&self) -> StateFootprint {
-        let reply = match &self.answer {
-            CommandReply::Retried { jobs, .. } | CommandReply::OnSchedule { jobs, .. } => ids(jobs),
-            CommandReply::OnJobs { stopped, .. } => texts(stopped.as_deref()),
+        let reply = match &self.reply {
+            CommandReply::Retried { jobs, .. } | CommandReply::ScheduleChanged { jobs, .. } => {
+                ids(jobs)
+            }
+            CommandReply::BulkApplied { stopped, .. } => texts(stopped.as_deref()),
             _ => StateFootprint::default(),
         };
         OPERATION + texts([self.request_id.as_str()]) + reply
@@ -586,7 +589,7 @@ impl EstimateFootprint for OperationRecord {
 impl EstimateFootprint for Schedule {
     fn weigh(&self) -> StateFootprint {
         let Self { name, job, conditions, .. } = self;
-        let times = match &self.times {
+        let times = match &self.recurrence {
             Recurrence::Cron { expression, time_zone } => texts([&**expression, time_zone]),
             Recurrence::Every(_) => StateFootprint::default(),
         };

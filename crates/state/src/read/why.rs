@@ -57,7 +57,7 @@ pub struct UnsuccessfulAttempt {
     /// The job's id.
     pub job: JobId,
     /// Whether it failed or was released.
-    pub how: AttemptEnd,
+    pub end: AttemptEnd,
     /// When it ended.
     pub at: WallMs,
     /// The error or the reason.
@@ -109,7 +109,7 @@ pub enum WaitReason {
         /// The number of unmet dependencies.
         count: usize,
         /// If the job needs only some of its dependencies: how many must complete, and how many have completed.
-        some: Option<(u32, u32)>,
+        depends_min_progress: Option<(u32, u32)>,
     },
     /// The job waits for an earlier job of its group.
     Group {
@@ -176,7 +176,7 @@ pub enum WaitReason {
 
 impl State {
     /// Explains why a job waits. `None` if the job is unknown, or no longer known.
-    pub fn why(&self, id: &JobId) -> Option<WaitExplanation> {
+    pub fn explain_wait(&self, id: &JobId) -> Option<WaitExplanation> {
         let crate::state::FoundJobOrTombstone::Job(job) = self.find(id)? else { return None };
         let queue = job.attributes.queue.clone();
         let caution = if self.indexes.dependents.is_held(id) {
@@ -189,7 +189,11 @@ impl State {
             job: job.id.clone(),
             work_type: job.attributes.work_type.clone(),
             state: job.state(),
-            needs: Arc::new(job.conditional().map(|it| it.conditions().needs).unwrap_or_default()),
+            needs: Arc::new(
+                job.conditions()
+                    .map(|conditions| conditions.conditions().needs)
+                    .unwrap_or_default(),
+            ),
             is_private: self.indexes.ready.is_private(&queue),
             ages: job.ages(),
             dead_letter_of: job.dead_letter_of().cloned(),
@@ -206,7 +210,7 @@ impl State {
             let ended = job.attempts.last()?.ended.as_ref()?;
             Some(UnsuccessfulAttempt {
                 job: job.id.clone(),
-                how: ended.how,
+                end: ended.end,
                 at: ended.at,
                 text: ended.error.clone()?,
             })
@@ -217,14 +221,14 @@ impl State {
             return None;
         }
         last_of(&job).or_else(|| {
-            (job.phase.is_pending() && (!is_open || counts.of(queue).leased() == 0))
+            (job.phase.is_pending() && (!is_open || counts.get(queue).leased() == 0))
                 .then_some(())?;
             let others = counts
                 .queues
                 .get(queue)?
                 .unfinished
                 .oldest(JOBS_SEARCHED)
-                .map(|number| self.job_numbered(number));
+                .map(|number| self.job_by_number(number));
             let others = others.filter(|other| is_open || other.share() == job.share());
             others.filter_map(|other| last_of(&other)).max_by_key(|attempt| attempt.at)
         })
@@ -242,7 +246,7 @@ impl State {
             let counts = self.indexes.counts.queues.get(queue)?;
             counts.unfinished.first()
         };
-        next.or_else(oldest).map(|number: JobNumber| self.job_numbered(number).id.clone())
+        next.or_else(oldest).map(|number: JobNumber| self.job_by_number(number).id.clone())
     }
 
     fn obstacles(&self, job: &Job) -> Vec<WaitReason> {
@@ -271,7 +275,7 @@ impl State {
         obstacles.extend(self.limits_of(&job.attributes.queue));
         obstacles.extend(self.limits_of_share(job));
         if obstacles.is_empty() {
-            obstacles.extend(self.cost_of_start(job).or_else(|| self.turn_of(job)));
+            obstacles.extend(self.cost_of_start(job).or_else(|| self.ready_wait_reason(job)));
         }
         obstacles
     }
@@ -292,7 +296,7 @@ impl State {
         WaitReason::Dependencies {
             open: job.unmet().take(DEPENDENCIES_SHOWN).map(state_of).collect(),
             count: job.unmet().count(),
-            some: job.some_of_dependencies(),
+            depends_min_progress: job.depends_min_progress(),
         }
     }
 
@@ -300,13 +304,13 @@ impl State {
         if let Some(cancelled) = self.indexes.groups.cancelled_ahead_of(job) {
             return Some(WaitReason::Group { job: cancelled.clone(), state: JobState::Cancelled });
         }
-        let first = self.job_numbered(self.indexes.groups.ahead_of(job)?);
+        let first = self.job_by_number(self.indexes.groups.ahead_of(job)?);
         Some(WaitReason::Group { job: first.id.clone(), state: self.state_now(&first) })
     }
 
     fn limits_of(&self, queue: &QueueName) -> Vec<WaitReason> {
         let Some(record) = self.queues.get(queue) else { return Vec::new() };
-        let leased = self.indexes.counts.of(queue).leased();
+        let leased = self.indexes.counts.get(queue).leased();
         let settings = &record.settings;
         let paused = settings.is_paused.then_some(WaitReason::Paused);
         let is_full = settings.max_leased.is_some_and(|most| leased >= most);
@@ -332,12 +336,12 @@ impl State {
     }
 
     /// The reason why a ready job waits, if any.
-    fn turn_of(&self, job: &Job) -> Option<WaitReason> {
+    fn ready_wait_reason(&self, job: &Job) -> Option<WaitReason> {
         let (ready, queue) = (&self.indexes.ready, &job.attributes.queue);
         if let Some(worker) = ready.reservations.worker_for(queue, job.number) {
             return Some(WaitReason::Reserved { worker: worker.clone() });
         }
-        let next = self.job_numbered(ready.head_of(queue)?.number());
+        let next = self.job_by_number(ready.head_of(queue)?.number());
         (next.number != job.number).then(|| WaitReason::Turn { next: next.id.clone() })
     }
 }
@@ -354,37 +358,37 @@ mod tests {
         JobId::parse(id).unwrap()
     }
 
-    fn obstacles(bench: &Fixture, job: &str) -> Vec<WaitReason> {
-        bench.state.why(&id(job)).unwrap().obstacles
+    fn obstacles(fixture: &Fixture, job: &str) -> Vec<WaitReason> {
+        fixture.state.explain_wait(&id(job)).unwrap().obstacles
     }
 
     #[test]
     fn each_reason_why_a_job_waits_is_reported() {
-        let mut bench = Fixture::new();
+        let mut fixture = Fixture::new();
         let group = GroupName::parse("g").ok();
         let job = |id: &str| NewJob { group: group.clone(), ..job_in(id, "q", "t", 50) };
-        bench.add(job("first")).unwrap();
-        bench.add(NewJob { depends_on: vec![id("first")], ..job("second") }).unwrap();
-        assert_eq!(obstacles(&bench, "first"), []);
+        fixture.add(job("first")).unwrap();
+        fixture.add(NewJob { depends_on: vec![id("first")], ..job("second") }).unwrap();
+        assert_eq!(obstacles(&fixture, "first"), []);
         let behind = WaitReason::Group { job: id("first"), state: JobState::Pending };
         let open = vec![(id("first"), Some(JobState::Pending))];
-        let depends = WaitReason::Dependencies { open, count: 1, some: None };
-        assert_eq!(obstacles(&bench, "second"), [depends, behind]);
+        let depends = WaitReason::Dependencies { open, count: 1, depends_min_progress: None };
+        assert_eq!(obstacles(&fixture, "second"), [depends, behind]);
         let queue = QueueName::parse("q").unwrap();
-        bench.add(job_in("other", "q", "t", 50)).unwrap();
-        assert_eq!(obstacles(&bench, "other"), [WaitReason::Turn { next: id("first") }]);
+        fixture.add(job_in("other", "q", "t", 50)).unwrap();
+        assert_eq!(obstacles(&fixture, "other"), [WaitReason::Turn { next: id("first") }]);
         let most = SetQueue { max_leased: Patch::Set(1), ..SetQueue::unchanged(queue.clone()) };
-        bench.act(Action::SetQueue(most)).unwrap();
-        bench.act(Action::PauseQueue { queue: queue.clone(), is_paused: true }).unwrap();
-        assert_eq!(obstacles(&bench, "other"), [WaitReason::Paused]);
-        bench.act(Action::PauseQueue { queue: queue.clone(), is_paused: false }).unwrap();
-        bench.claim_ids(|_| ());
-        let WaitReason::Leased { worker, .. } = obstacles(&bench, "first").remove(0) else {
+        fixture.act(Action::SetQueue(most)).unwrap();
+        fixture.act(Action::PauseQueue { queue: queue.clone(), is_paused: true }).unwrap();
+        assert_eq!(obstacles(&fixture, "other"), [WaitReason::Paused]);
+        fixture.act(Action::PauseQueue { queue: queue.clone(), is_paused: false }).unwrap();
+        fixture.claim_ids(|_| ());
+        let WaitReason::Leased { worker, .. } = obstacles(&fixture, "first").remove(0) else {
             panic!("it is leased");
         };
         assert_eq!(worker.as_str(), "w1");
-        assert_eq!(obstacles(&bench, "other"), [WaitReason::Leases { leased: 1 }]);
-        assert_eq!(bench.state.next_of(&queue), Some(id("other")));
-        assert_eq!(bench.state.why(&id("unknown")), None);
+        assert_eq!(obstacles(&fixture, "other"), [WaitReason::Leases { leased: 1 }]);
+        assert_eq!(fixture.state.next_of(&queue), Some(id("other")));
+        assert_eq!(fixture.state.explain_wait(&id("unknown")), None);
     }
 }

@@ -100,20 +100,20 @@ impl Fixture {
     }
 
     pub(crate) fn complete(&mut self, grant: &Grant) -> Result<CommandReply, Rejection> {
-        let (holding, then) = (held(grant), Vec::new());
-        self.run(Command::Complete(Complete { holding, result: None, then }))
+        let (lease, follow_ups) = (held(grant), Vec::new());
+        self.run(Command::Complete(Complete { lease, result: None, follow_ups }))
     }
 
     pub(crate) fn fail(&mut self, grant: &Grant, retry: Retry) -> Result<CommandReply, Rejection> {
-        self.run(Command::Fail(Fail { holding: held(grant), error: None, retry }))
+        self.run(Command::Fail(Fail { lease: held(grant), error: None, retry }))
     }
 
     pub(crate) fn release(&mut self, grant: &Grant) -> Result<CommandReply, Rejection> {
-        self.run(Command::Release(Release { holding: held(grant), delay_ms: 0 }))
+        self.run(Command::Release(Release { lease: held(grant), delay_ms: 0 }))
     }
 
     pub(crate) fn beat(&mut self, grant: &Grant, lease_ms: Option<u64>) -> HeartbeatItemStatus {
-        let items = vec![HeartbeatItem { holding: held(grant), lease_ms, progress: None }];
+        let items = vec![HeartbeatItem { lease: held(grant), lease_ms, progress: None }];
         match self.run(Command::Heartbeat(Heartbeat { worker: None, items })) {
             Ok(CommandReply::Heartbeat { items, .. }) => items[0].status,
             other => panic!("unexpected answer to a heartbeat: {other:?}"),

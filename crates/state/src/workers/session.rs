@@ -139,12 +139,12 @@ impl State {
 
     /// Returns the worker and the session that hold this lease, if the lease is valid and belongs to a session. A call with the
     /// lease's token proves that the session is alive.
-    pub fn session_under(&self, holding: &LeaseRef) -> Option<(WorkerId, u64)> {
+    pub fn session_under(&self, lease: &LeaseRef) -> Option<(WorkerId, u64)> {
         if self.indexes.sessions.leases.is_empty() {
             return None;
         }
-        let FoundJobOrTombstone::Job(job) = self.find(&holding.job)? else { return None };
-        let session = job.lease_under(holding.token)?.session?;
+        let FoundJobOrTombstone::Job(job) = self.find(&lease.job)? else { return None };
+        let session = job.lease_under(lease.token)?.session?;
         job.holder().cloned().zip(Some(session))
     }
 
@@ -176,7 +176,7 @@ impl State {
     pub(crate) fn begin_session(&mut self, claim: &Claim) {
         if self.begins_session(claim) {
             let session = claim.session.map(Session::begun);
-            self.see_worker(&claim.worker, |record| record.session = session);
+            self.touch_worker(&claim.worker, |record| record.session = session);
         }
     }
 
@@ -192,7 +192,7 @@ impl State {
         let clock = self.clock;
         self.edit_worker(worker, |record| {
             record.session = Some(Session { number: *number, is_down: true });
-            record.seen = clock;
+            record.seen_clock = clock;
         });
         Ok(CommandReply::WorkerDown(CallEffect::First))
     }

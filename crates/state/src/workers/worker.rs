@@ -27,7 +27,7 @@ pub struct WorkerRecord {
     pub(crate) is_draining: bool,
     /// The time of the last grant, heartbeat or drain, with a precision of [`crate::SEEN_GRAIN_MS`]. Also renewed when the
     /// worker is declared down, and when the state keeps a worker only because it holds jobs.
-    pub(crate) seen: ClockMs,
+    pub(crate) seen_clock: ClockMs,
     /// The wall clock at the last grant, heartbeat or drain.
     pub(crate) seen_at: WallMs,
     /// The last announced concurrency. A snapshot stores this field and the next beside the rest.
@@ -44,11 +44,11 @@ pub(crate) struct LastSeenIndex(BTreeSet<(ClockMs, WorkerId)>);
 
 impl LastSeenIndex {
     pub(crate) fn enter(&mut self, worker: &WorkerRecord) {
-        self.0.insert((worker.seen, worker.id.clone()));
+        self.0.insert((worker.seen_clock, worker.id.clone()));
     }
 
     fn leave(&mut self, worker: &WorkerRecord) {
-        self.0.remove(&(worker.seen, worker.id.clone()));
+        self.0.remove(&(worker.seen_clock, worker.id.clone()));
     }
 
     fn move_from(&mut self, seen: ClockMs, worker: &WorkerRecord) {
@@ -68,16 +68,18 @@ impl LastSeenIndex {
 impl State {
     /// The workers of this name, as one. `None` if none is known.
     pub fn worker(&self, name: &WorkerId) -> Option<WorkerView> {
-        let latest = self.namesakes(name).max_by_key(|record| (!record.is_stopped, record.seen))?;
+        let latest = self
+            .workers_named(name)
+            .max_by_key(|record| (!record.is_stopped, record.seen_clock))?;
         Some(WorkerView {
             id: name.plain(),
             labels: latest.labels.clone(),
             session: latest.session.map(|session| session.number),
             is_down: latest.session.is_some_and(|session| session.is_down),
-            is_draining: self.namesakes(name).any(|record| record.is_draining),
+            is_draining: self.workers_named(name).any(|record| record.is_draining),
             held: self.holders_named(name).map(|worker| self.held_by(worker)).sum(),
             seen_at: latest.seen_at,
-            concurrency: self.namesakes(name).find_map(|record| record.concurrency),
+            concurrency: self.workers_named(name).find_map(|record| record.concurrency),
             is_stopped: latest.is_stopped,
         })
     }
@@ -85,19 +87,23 @@ impl State {
     /// The workers that come after `after`, in the order of their names; at most `limit`. Each name comes once.
     pub fn workers(&self, after: Option<&WorkerId>, limit: usize) -> Vec<WorkerView> {
         let next = |after: Option<&WorkerId>| {
-            let from = after.map_or(Bound::Unbounded, |it| Bound::Excluded(it.namesakes().end));
+            let from = after.map_or(Bound::Unbounded, |worker| {
+                Bound::Excluded(worker.range_with_same_name().end)
+            });
             self.worker(self.workers.range((from, Bound::Unbounded)).next()?.0)
         };
         std::iter::successors(next(after), |last| next(Some(&last.id))).take(limit).collect()
     }
 
-    fn namesakes(&self, name: &WorkerId) -> impl Iterator<Item = &WorkerRecord> + use<'_> {
-        self.workers.range(name.namesakes()).map(|(_, record)| record)
+    fn workers_named(&self, name: &WorkerId) -> impl Iterator<Item = &WorkerRecord> + use<'_> {
+        self.workers.range(name.range_with_same_name()).map(|(_, record)| record)
     }
 
     /// Whether a worker is being drained. Such a worker gets no new jobs.
     pub fn is_draining(&self, worker: &WorkerId) -> bool {
-        let is_draining = |worker| self.workers.get(worker).is_some_and(|it| it.is_draining);
+        let is_draining = |worker| {
+            self.workers.get(worker).is_some_and(|worker_record| worker_record.is_draining)
+        };
         is_draining(worker) || worker.is_apart() && is_draining(&worker.plain())
     }
 
@@ -110,11 +116,12 @@ impl State {
         if is_draining {
             self.ensure_worker(name)?;
         }
-        let is_change = self.namesakes(name).any(|record| record.is_draining != is_draining);
+        let is_change = self.workers_named(name).any(|record| record.is_draining != is_draining);
         self.rev.0 += u64::from(is_change);
-        let workers: Vec<WorkerId> = self.namesakes(name).map(|record| record.id.clone()).collect();
+        let workers: Vec<WorkerId> =
+            self.workers_named(name).map(|record| record.id.clone()).collect();
         for worker in workers {
-            self.see_worker(&worker, |record| record.is_draining = is_draining);
+            self.touch_worker(&worker, |record| record.is_draining = is_draining);
         }
         Ok(CommandReply::DrainSet(CallEffect::First))
     }
@@ -125,7 +132,7 @@ impl State {
         if (self.workers.len() as u64) < self.limits.workers_max / 2 {
             _ = self.ensure_worker(worker);
         }
-        self.see_worker(worker, |record| {
+        self.touch_worker(worker, |record| {
             record.concurrency = concurrency.or(record.concurrency);
             record.is_stopped = *is_stopped;
         });
@@ -133,10 +140,10 @@ impl State {
     }
 
     /// Records a successful claim. Adds the worker if the limit on workers allows it.
-    pub(crate) fn note_claim(&mut self, claim: &Claim) {
+    pub(crate) fn record_claim(&mut self, claim: &Claim) {
         let session = claim.session.map(Session::begun);
         let is_known = |record: &WorkerRecord| {
-            self.clock < record.seen.after(SEEN_GRAIN_MS)
+            self.clock < record.seen_clock.after(SEEN_GRAIN_MS)
                 && (session.is_none() || record.session == session)
                 && record.labels == claim.labels
                 && !record.is_stopped
@@ -146,7 +153,7 @@ impl State {
         {
             return;
         }
-        self.see_worker(&claim.worker, |record| {
+        self.touch_worker(&claim.worker, |record| {
             record.session = session.or(record.session);
             record.is_stopped = false;
             if record.labels != claim.labels {
@@ -157,7 +164,7 @@ impl State {
 
     /// Records a heartbeat. If the heartbeat doesn't name its worker, it counts for the holder of the first lease that it
     /// extended. Returns whether the worker is being drained.
-    pub(crate) fn note_heartbeat(
+    pub(crate) fn record_heartbeat(
         &mut self,
         heartbeat: &Heartbeat,
         items: &[HeartbeatResult],
@@ -166,9 +173,9 @@ impl State {
         let Some(worker) = named.or_else(|| self.holder_of_first_extended(items)) else {
             return false;
         };
-        let is_old = |record: &WorkerRecord| self.clock >= record.seen.after(SEEN_GRAIN_MS);
+        let is_old = |record: &WorkerRecord| self.clock >= record.seen_clock.after(SEEN_GRAIN_MS);
         if self.workers.get(&worker).is_some_and(is_old) {
-            self.see_worker(&worker, |_| ());
+            self.touch_worker(&worker, |_| ());
         }
         self.is_draining(&worker)
     }
@@ -186,7 +193,7 @@ impl State {
     pub(crate) fn next_forgotten_worker(&self) -> Option<ClockMs> {
         let (seen, _) = self.indexes.last_seen.first()?;
         // At least 1 ms. With 0, a worker that holds jobs would be renewed forever at the same time.
-        Some(seen.after(self.limits.worker_ms.max(1)))
+        Some(seen.after(self.limits.worker_retention_ms.max(1)))
     }
 
     /// Forgets the first worker that is due, or keeps it for another period if it holds jobs. Returns `false` if no worker is
@@ -198,7 +205,7 @@ impl State {
         let Some((_, worker)) = self.indexes.last_seen.first().cloned() else { return false };
         if self.held_by(&worker) > 0 {
             let clock = self.clock;
-            self.edit_worker(&worker, |record| record.seen = clock);
+            self.edit_worker(&worker, |record| record.seen_clock = clock);
         } else if let Some(forgotten) = self.workers.remove(&worker) {
             self.indexes.last_seen.leave(&forgotten);
             self.indexes.size -= forgotten.weigh();
@@ -228,24 +235,24 @@ impl State {
     }
 
     /// Records that a worker was seen now, and edits its record.
-    pub(crate) fn see_worker(&mut self, worker: &WorkerId, edit: impl FnOnce(&mut WorkerRecord)) {
+    pub(crate) fn touch_worker(&mut self, worker: &WorkerId, edit: impl FnOnce(&mut WorkerRecord)) {
         let (clock, wall) = (self.clock, self.wall);
         self.edit_worker(worker, |record| {
-            (record.seen, record.seen_at) = (clock, wall);
+            (record.seen_clock, record.seen_at) = (clock, wall);
             edit(record);
         });
     }
 
     pub(crate) fn edit_worker(&mut self, worker: &WorkerId, edit: impl FnOnce(&mut WorkerRecord)) {
         let Some(record) = self.workers.get_mut(worker) else { return };
-        let (seen, session) = (record.seen, record.session);
+        let (seen, session) = (record.seen_clock, record.session);
         self.indexes.size -= record.weigh();
         edit(record);
         self.indexes.size += record.weigh();
         if record.session != session {
             self.indexes.sessions.follow(worker, record.session);
         }
-        if record.seen != seen {
+        if record.seen_clock != seen {
             self.indexes.last_seen.move_from(seen, record);
         }
     }
@@ -265,13 +272,13 @@ impl State {
 
 impl WorkerRecord {
     /// A new worker that was just seen.
-    fn new(id: WorkerId, seen: ClockMs, seen_at: WallMs) -> Self {
+    fn new(id: WorkerId, seen_clock: ClockMs, seen_at: WallMs) -> Self {
         Self {
             id,
             labels: BTreeMap::new(),
             session: None,
             is_draining: false,
-            seen,
+            seen_clock,
             seen_at,
             concurrency: None,
             is_stopped: false,

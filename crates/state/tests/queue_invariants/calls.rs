@@ -23,7 +23,7 @@ impl Queue {
     }
 
     pub(crate) fn named(name: &QueueName) -> Self {
-        Self::ALL.into_iter().find(|it| it.as_str() == name.as_str()).unwrap()
+        Self::ALL.into_iter().find(|queue| queue.as_str() == name.as_str()).unwrap()
     }
 }
 
@@ -47,11 +47,14 @@ pub(crate) fn apply_and_archive(
 ) -> Option<Result<CommandReply, Rejection>> {
     let stamp = Stamp { clock: ClockMs(at), wall: WallMs(at) };
     let mut applied = state.apply(Entry { stamp, commands });
-    let reply = applied.outcomes.pop().map(|it| it.result);
+    let reply = applied.outcomes.pop().map(|outcome| outcome.result);
     while state.deadlines().is_behind {
-        applied.departed.0.extend(state.apply(Entry { stamp, commands: vec![] }).departed.0);
+        applied
+            .removed_jobs
+            .0
+            .extend(state.apply(Entry { stamp, commands: vec![] }).removed_jobs.0);
     }
-    archive.extend(applied.departed.0.iter().map(|job| job.view()));
+    archive.extend(applied.removed_jobs.0.iter().map(|job| job.view()));
     reply
 }
 
@@ -97,8 +100,8 @@ pub(crate) fn grants(reply: Option<Result<CommandReply, Rejection>>) -> Vec<Gran
     jobs.into_iter().map(grant).collect()
 }
 
-pub(crate) fn release_unstarted(state: &State, holding: LeaseRef) -> Command {
-    let release = ReleaseWithDetails::undelivered(holding, 0);
+pub(crate) fn release_unstarted(state: &State, lease: LeaseRef) -> Command {
+    let release = ReleaseWithDetails::undelivered(lease, 0);
     if state.version() >= 7 { release.command() } else { Command::Release(release.release) }
 }
 
@@ -115,27 +118,27 @@ pub(crate) fn configure(queue: Queue, setting: Setting) -> Action {
     fn patch<T>(value: Option<T>) -> Patch<T> {
         value.map_or(Patch::Clear, Patch::Set)
     }
-    let mut it = ConfigureQueue::from(SetQueue::unchanged(queue.name()));
-    it.placement.is_private = (queue == Queue::Dead).then_some(true);
+    let mut configure = ConfigureQueue::from(SetQueue::unchanged(queue.name()));
+    configure.placement.is_private = (queue == Queue::Dead).then_some(true);
     match setting {
-        Setting::MaxAge(ms) => it.retries.max_age_ms = patch(ms),
+        Setting::MaxAge(ms) => configure.retries.max_age_ms = patch(ms),
         Setting::DeadLetters(after) => {
-            it.retries.dead_letters_to = Patch::Set(Queue::Dead.name());
-            it.retries.dead_letters_after = patch(after);
+            configure.retries.dead_letters_to = Patch::Set(Queue::Dead.name());
+            configure.retries.dead_letters_after = patch(after);
         }
         Setting::ShareRate(rate) => {
             let (rate, period_ms) = rate.unzip();
-            (it.shares.rate, it.shares.period_ms) = (patch(rate), patch(period_ms));
+            (configure.shares.rate, configure.shares.period_ms) = (patch(rate), patch(period_ms));
         }
-        Setting::Rate(rate) => it.set.rate_per_second = patch(rate),
+        Setting::Rate(rate) => configure.set.rate_per_second = patch(rate),
         Setting::RatePer(rate, period_ms) => {
-            it.set.rate_per_second = Patch::Set(rate);
-            return Action::ConfigureQueueWithPeriod(Box::new(it), period_ms);
+            configure.set.rate_per_second = Patch::Set(rate);
+            return Action::ConfigureQueueWithPeriod(Box::new(configure), period_ms);
         }
-        Setting::Paused(is_paused) => it.set.is_paused = Some(is_paused),
-        Setting::MaxJobs(jobs) => it.set.max_jobs = patch(jobs),
+        Setting::Paused(is_paused) => configure.set.is_paused = Some(is_paused),
+        Setting::MaxJobs(jobs) => configure.set.max_jobs = patch(jobs),
     }
-    Action::ConfigureQueue(Box::new(it))
+    Action::ConfigureQueue(Box::new(configure))
 }
 
 /// An add, without the options that its route doesn't have.
@@ -229,15 +232,15 @@ impl AddCall {
     pub(crate) fn command(&self) -> Command {
         let (job, conditions) = (self.job.clone(), self.conditions.clone());
         let command = if self.by_sqs {
-            Command::AddTo(Box::new(AddToExistingQueue { job, conditions, key: None }))
+            Command::AddToExistingQueue(Box::new(AddToExistingQueue { job, conditions, key: None }))
         } else {
             let add = AddWithConditions {
                 jobs: vec![job],
                 conditions: vec![conditions],
-                private: self.private.clone(),
+                private_queues: self.private.clone(),
             };
             match self.mode {
-                None => Command::AddWith(add),
+                None => Command::AddWithConditions(add),
                 mode => Command::AddUnique(Box::new(AddUnique { add, modes: vec![mode] })),
             }
         };
@@ -248,13 +251,13 @@ impl AddCall {
 /// The first log version whose servers proposed this command. No history begins below 6.
 pub(crate) fn first_version_of(command: &Command) -> u32 {
     match command {
-        Command::Within(within) if matches!(within.command, Command::Operate(_)) => 10,
-        Command::Within(within) => first_version_of(&within.command),
+        Command::Restricted(within) if matches!(within.command, Command::Operate(_)) => 10,
+        Command::Restricted(within) => first_version_of(&within.command),
         Command::Operate(operation) => first_version_of_action(&operation.action),
         Command::Proceed(_) | Command::OperateIf(..) | Command::PauseQueue(_) => 10,
-        Command::SignalWith { .. }
-        | Command::WaitWith(_)
-        | Command::Send(_)
+        Command::SignalWithDigest { .. }
+        | Command::WorkflowWait(_)
+        | Command::SendMessage(_)
         | Command::Restart(_)
         | Command::MarkAttempt(..)
         | Command::Announce(_)
@@ -265,7 +268,7 @@ pub(crate) fn first_version_of(command: &Command) -> u32 {
             SaveTarget::Step(_) | SaveTarget::Checkpoint(_) => 7,
             SaveTarget::WorkflowStep(_) | SaveTarget::StepError(_) => 8,
         },
-        Command::ReleaseWith(_)
+        Command::ReleaseWithDetails(_)
         | Command::SetShortage(_)
         | Command::Wait(_)
         | Command::Signal(_)
@@ -284,7 +287,7 @@ fn first_version_of_action(action: &Action) -> u32 {
         Action::RetryIgnoringDependencies(_)
         | Action::MoveBack { .. }
         | Action::RetryFrom { .. } => 7,
-        Action::OnJobs(bulk) => match bulk.action {
+        Action::Bulk(bulk) => match bulk.action {
             BulkAction::RetryIgnoringDependencies | BulkAction::MoveBack => 7,
             _ => 0,
         },

@@ -276,8 +276,9 @@ impl Job {
     }
 
     fn has_progress(&self) -> bool {
-        let is_progress =
-            |it: &Saved| !matches!(it.retention, Retention::PendingRetry | Retention::Started(_));
+        let is_progress = |saved: &Saved| {
+            !matches!(saved.retention, Retention::PendingRetry | Retention::Started(_))
+        };
         !self.messages.is_empty() || self.saved.iter().any(is_progress)
     }
 
@@ -346,8 +347,9 @@ impl Job {
 
     /// Notes a retry, or a move out of the dead-letter queue.
     pub(crate) fn restart(&mut self, now: u64) {
-        self.facts
-            .retain(|it| ![Fact::Final, Fact::Replaced, Fact::Refused, Fact::Unsaved].contains(it));
+        self.facts.retain(|fact| {
+            ![Fact::Final, Fact::Replaced, Fact::Refused, Fact::Unsaved].contains(fact)
+        });
         self.facts.insert(Fact::Requeued);
         self.losses_in_a_row = 0;
         self.saved.iter_mut().for_each(Saved::begin_anew);
@@ -410,7 +412,7 @@ impl Expectations {
     }
 
     pub(crate) fn dependents(&self, job: usize) -> impl Iterator<Item = &Job> {
-        self.jobs.iter().filter(move |it| it.parents.contains(&job))
+        self.jobs.iter().filter(move |other| other.parents.contains(&job))
     }
 
     pub(crate) fn on_setting(&mut self, queue: Queue, setting: Setting) {
@@ -596,7 +598,11 @@ impl Expectations {
             job.overridden.contains(parent)
                 || self.jobs[**parent].is(if runs_anyway { Fact::Ended } else { Fact::Succeeded })
         };
-        let required = job.add.conditions.depends_min.map_or(job.parents.len(), |it| it as usize);
+        let required = job
+            .add
+            .conditions
+            .depends_min
+            .map_or(job.parents.len(), |depends_min| depends_min as usize);
         let holds = job.parents.iter().filter(is_met).count() >= required;
         self.require_of(
             position,
@@ -806,9 +812,9 @@ impl Expectations {
             }
             _ if job.is(Fact::Final) => return,
             _ => {
-                let is_awaited = self.dependents(position).any(|it| {
-                    it.state == JobState::Blocked
-                        && !it.is(Fact::Requeued)
+                let is_awaited = self.dependents(position).any(|dependent| {
+                    dependent.state == JobState::Blocked
+                        && !dependent.is(Fact::Requeued)
                         && !job.is(Fact::Requeued)
                 });
                 (
@@ -844,8 +850,8 @@ impl Expectations {
                 || job.parents.iter().any(is_unmet)
                 || self.jobs.iter().any(is_behind);
             let is_deadlocked = job.state == JobState::Blocked
-                && job.parents.iter().any(|it| {
-                    job.is_before(&self.jobs[*it]) && share_a_group(job, &self.jobs[*it])
+                && job.parents.iter().any(|parent| {
+                    job.is_before(&self.jobs[*parent]) && share_a_group(job, &self.jobs[*parent])
                 });
             self.require_of(position, Invariant::NoSilentLoss, holds, "never runs");
             self.require_of(
@@ -876,8 +882,8 @@ impl Expectations {
                         other
                             .effects
                             .iter()
-                            .filter(|it| *it != one)
-                            .map(|it| (*one.min(it), *one.max(it))),
+                            .filter(|feature| *feature != one)
+                            .map(|feature| (*one.min(feature), *one.max(feature))),
                     );
                 }
             }
@@ -887,7 +893,7 @@ impl Expectations {
 }
 
 fn share_a_group(job: &Job, other: &Job) -> bool {
-    let counts = |it: &Job| it.add.job.group.is_some() && it.queue != Queue::Dead;
+    let counts = |job: &Job| job.add.job.group.is_some() && job.queue != Queue::Dead;
     counts(job)
         && counts(other)
         && (job.queue == other.queue || !job.add.is_local() && !other.add.is_local())

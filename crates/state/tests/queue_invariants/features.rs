@@ -69,24 +69,28 @@ pub(crate) fn of_command(command: &Command) -> Vec<Feature> {
     let and = |feature, others: Vec<Feature>| [vec![feature], others].concat();
     match command {
         Command::Add(add) => of_jobs(&add.jobs, &[]),
-        Command::AddWith(add) => of_jobs(&add.jobs, &add.conditions),
-        Command::AddUnique(it) => and(Feature::Unique, of_jobs(&it.add.jobs, &it.add.conditions)),
-        Command::AddTo(add) => and(Feature::Sqs, of_job(&add.job, &add.conditions)),
-        Command::Complete(complete) => of_jobs(&complete.then, &[]),
-        Command::CompleteWith(with) => of_jobs(&with.complete.then, &with.conditions),
+        Command::AddWithConditions(add) => of_jobs(&add.jobs, &add.conditions),
+        Command::AddUnique(add) => {
+            and(Feature::Unique, of_jobs(&add.add.jobs, &add.add.conditions))
+        }
+        Command::AddToExistingQueue(add) => and(Feature::Sqs, of_job(&add.job, &add.conditions)),
+        Command::Complete(complete) => of_jobs(&complete.follow_ups, &[]),
+        Command::CompleteWithConditions(with) => {
+            of_jobs(&with.complete.follow_ups, &with.conditions)
+        }
         Command::CompleteUnique(_) => vec![Feature::Unique],
         Command::Claim(_)
-        | Command::ClaimWith(_)
+        | Command::ClaimWithCapacity(_)
         | Command::Heartbeat(_)
         | Command::Announce(_)
         | Command::WorkerDown(_) => vec![Feature::LostLeases],
-        Command::Start(_) | Command::ReleaseWith(_) => vec![Feature::Prefetch],
+        Command::Start(_) | Command::ReleaseWithDetails(_) => vec![Feature::Prefetch],
         Command::Fail(_) => vec![Feature::Attempts],
         Command::Release(_) => vec![Feature::Snooze],
         Command::Cancel(_) => vec![Feature::Purge],
         Command::PauseShare(_) => vec![Feature::Pauses],
         Command::PauseQueue(_) => vec![Feature::QueuePauses],
-        Command::SetLease(_) | Command::CancelLate(_) => vec![Feature::Sqs],
+        Command::SetLease(_) | Command::CancelByToken(_) => vec![Feature::Sqs],
         Command::Save(save) => vec![match save.target {
             SaveTarget::Step(_) | SaveTarget::WorkflowStep(_) | SaveTarget::Checkpoint(_) => {
                 Feature::Saves
@@ -94,21 +98,23 @@ pub(crate) fn of_command(command: &Command) -> Vec<Feature> {
             SaveTarget::StepError(_) => Feature::StepErrors,
         }],
         Command::MarkAttempt(..) => vec![Feature::StepErrors],
-        Command::WaitWith(_) | Command::Send(_) => vec![Feature::Messages],
+        Command::WorkflowWait(_) | Command::SendMessage(_) => vec![Feature::Messages],
         Command::Proceed(_) => vec![Feature::Path],
         Command::Restart(_) => vec![Feature::Restarts],
-        Command::Wait(_) | Command::Signal(_) | Command::SignalWith { .. } => vec![Feature::Waits],
-        Command::Fire(_) => vec![Feature::Schedules],
-        Command::MakeRoom(_) | Command::SetShortage(_) | Command::EvictRows(_) => {
+        Command::Wait(_) | Command::Signal(_) | Command::SignalWithDigest { .. } => {
+            vec![Feature::Waits]
+        }
+        Command::FireSchedule(_) => vec![Feature::Schedules],
+        Command::EvictFinishedJobs(_) | Command::SetShortage(_) | Command::EvictRows(_) => {
             vec![Feature::Shortage]
         }
-        Command::Within(within) => and(Feature::Tokens, of_command(&within.command)),
+        Command::Restricted(within) => and(Feature::Tokens, of_command(&within.command)),
         Command::Operate(operation) => of_action(&operation.action),
         Command::OperateIf(operation, _) => of_action(&operation.action),
-        Command::AddChildren(it) => {
-            and(Feature::Children, of_jobs(&it.add.jobs, &it.add.conditions))
+        Command::AddChildren(page) => {
+            and(Feature::Children, of_jobs(&page.add.jobs, &page.add.conditions))
         }
-        Command::Switch(_) | Command::TakeOver(_) => vec![],
+        Command::SwitchVersion(_) | Command::BeginTerm(_) => vec![],
     }
 }
 
@@ -126,7 +132,7 @@ fn of_action(action: &Action) -> Vec<Feature> {
         Action::EraseArchived(_) => Feature::Erase,
         Action::PauseQueueFor { .. } => Feature::QueuePauses,
         Action::SetSchedule(set) => return of_job(&set.job, &set.conditions),
-        Action::OnJobs(on) => of_job_action(&on.action),
+        Action::Bulk(on) => of_job_action(&on.action),
         Action::RetryJob(_)
         | Action::RetryFrom { .. }
         | Action::RetryOnly { .. }
@@ -139,7 +145,7 @@ fn of_action(action: &Action) -> Vec<Feature> {
         | Action::PauseQueue { .. }
         | Action::PauseShare { .. }
         | Action::DrainWorker { .. } => Feature::Pauses,
-        Action::PurgeQueue(_) | Action::DeleteQueue(_) | Action::BoundDeadLetters(_) => {
+        Action::PurgeQueue(_) | Action::DeleteQueue(_) | Action::SetDeadLetterLimits(_) => {
             Feature::Purge
         }
         Action::PauseSchedule { .. } | Action::DeleteSchedule(_) | Action::RunSchedule { .. } => {
@@ -149,7 +155,7 @@ fn of_action(action: &Action) -> Vec<Feature> {
         | Action::RevokeToken(_)
         | Action::CloseCluster { .. }
         | Action::Audit(_)
-        | Action::NoteTokenUse { .. } => Feature::Tokens,
+        | Action::RecordTokenUse { .. } => Feature::Tokens,
     }]
 }
 

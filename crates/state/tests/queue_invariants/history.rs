@@ -219,14 +219,15 @@ const JOBS_MAX: usize = 7;
 pub(crate) fn generate(seed: u64, pair: Pair) -> Vec<Step> {
     let mut random = Generator(StdRng::seed_from_u64(seed));
     let features = [pair.0, pair.1, random.pick(ALL), random.pick(ALL)];
-    let mut steps: Vec<Step> = features.iter().flat_map(|it| random.setup(*it)).collect();
+    let mut steps: Vec<Step> = features.iter().flat_map(|feature| random.setup(*feature)).collect();
     let mut jobs = 0;
     while steps.len() < STEPS {
         let (queue, position) = (random.any_queue(), random.position());
         let step = match random.0.random_range(0..20) {
             roll if jobs < 2 || roll < 3 && jobs < JOBS_MAX => {
                 jobs += 1;
-                let options = features.iter().flat_map(|it| random.options(*it)).collect();
+                let options =
+                    features.iter().flat_map(|feature| random.options(*feature)).collect();
                 Step::Add(random.queue(), options)
             }
             0..6 => Step::Run(queue),
@@ -334,7 +335,7 @@ impl Generator {
         let set = |setting| vec![Step::Set(Queue::A, setting)];
         match feature {
             Feature::MaxAge => [Queue::A, Queue::Dead]
-                .map(|it| Step::Set(it, Setting::MaxAge(Some(self.ms()))))
+                .map(|queue| Step::Set(queue, Setting::MaxAge(Some(self.ms()))))
                 .into(),
             Feature::DeadLetters => set(Setting::DeadLetters(self.pick(&[None, Some(1), Some(2)]))),
             Feature::Rates => set(Setting::ShareRate(Some((self.pick(&[1, 2]), self.ms())))),
@@ -470,9 +471,10 @@ impl Generator {
     /// Children get the options of the history's features, as far as children may have them.
     fn children(&mut self, position: usize, ms: u64, features: &[Feature]) -> Vec<Step> {
         use JobAction::{Cancel, Discard, Retry, RetryFrom, RetryOnly};
-        let mut options: Vec<_> = features.iter().flat_map(|it| self.options(*it)).collect();
-        options.retain(|it| {
-            !matches!(it, JobOption::Group | JobOption::Unique(_) | JobOption::BySchedule)
+        let mut options: Vec<_> =
+            features.iter().flat_map(|feature| self.options(*feature)).collect();
+        options.retain(|job_option| {
+            !matches!(job_option, JobOption::Group | JobOption::Unique(_) | JobOption::BySchedule)
         });
         let (total, crashes) = (self.pick(&[0, 1, 1, 1, 2, 2, 3]), self.0.random_ratio(1, 3));
         let items = Items { total, queue: self.queue(), options, crashes };
@@ -589,8 +591,10 @@ impl Generator {
 /// Removes steps and options for as long as the history still fails.
 pub(crate) fn shrink(mut steps: Vec<Step>, fails: impl Fn(&[Step]) -> bool) -> Vec<Step> {
     loop {
-        let smaller =
-            (0..steps.len()).rev().flat_map(|at| simplifications(&steps, at)).find(|it| fails(it));
+        let smaller = (0..steps.len())
+            .rev()
+            .flat_map(|at| simplifications(&steps, at))
+            .find(|steps| fails(steps));
         let Some(smaller) = smaller else { return steps };
         steps = smaller;
     }

@@ -30,15 +30,21 @@ impl Tenants {
             limit: None,
             leased: BTreeMap::new(),
         };
-        tenants.apply(Command::Switch(Version(state::VERSION)));
+        tenants.apply(Command::SwitchVersion(Version(state::VERSION)));
 
-        for (share, nth) in (0..SHARES).flat_map(|it| (0..JOBS_PER_SHARE).map(move |n| (it, n))) {
+        for (share, nth) in
+            (0..SHARES).flat_map(|number| (0..JOBS_PER_SHARE).map(move |n| (number, n)))
+        {
             let id = format!("{share}-{nth}").parse().unwrap();
             let jobs = vec![NewJob { queue: tenants.queue.clone(), ..NewJob::plain(id) }];
             let share = share.to_string().parse().ok();
             let conditions = vec![Conditions { share, ..Conditions::default() }];
-            let private = BTreeSet::new();
-            tenants.apply(Command::AddWith(AddWithConditions { jobs, conditions, private }));
+            let private_queues = BTreeSet::new();
+            tenants.apply(Command::AddWithConditions(AddWithConditions {
+                jobs,
+                conditions,
+                private_queues,
+            }));
         }
         tenants
     }
@@ -92,7 +98,8 @@ impl Tenants {
 
 #[test]
 fn no_pair_of_limit_changes_lets_a_share_exceed_its_limit_or_leaves_a_slot_unused() {
-    for (first, second) in LIMITS.into_iter().flat_map(|it| LIMITS.map(|other| (it, other))) {
+    for (first, second) in LIMITS.into_iter().flat_map(|number| LIMITS.map(|other| (number, other)))
+    {
         for before in LIMITS {
             let mut tenants = Tenants::new();
             tenants.set_limit(before);

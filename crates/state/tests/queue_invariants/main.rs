@@ -25,7 +25,7 @@ const ROUNDS: usize = 44;
 const HITS_MIN: usize = 20;
 
 fn rounds() -> usize {
-    std::env::var("QUEUE_INVARIANTS_ROUNDS").map_or(ROUNDS, |it| it.parse().unwrap())
+    std::env::var("QUEUE_INVARIANTS_ROUNDS").map_or(ROUNDS, |text| text.parse().unwrap())
 }
 
 fn histories(rounds: usize) -> impl Iterator<Item = (u64, Vec<Step>)> {
@@ -54,7 +54,7 @@ fn every_pair_of_features_keeps_the_invariants() {
             report
                 .violations
                 .into_keys()
-                .map(|it| counterexample(state::VERSION, it, seed, &steps)),
+                .map(|invariant| counterexample(state::VERSION, invariant, seed, &steps)),
         );
         if broken.len() >= 10 {
             break;
@@ -77,7 +77,7 @@ fn every_pair_of_features_keeps_the_invariants() {
         &counted[..3]
     );
     counted.retain(|(hits, pair)| {
-        if features::IMPOSSIBLE.iter().any(|(it, _)| it == pair) {
+        if features::IMPOSSIBLE.iter().any(|(entry, _)| entry == pair) {
             *hits > 0
         } else {
             *hits < HITS_MIN
@@ -121,7 +121,10 @@ fn every_scenario_keeps_the_invariants_with_every_feature() {
             }
             let met: BTreeSet<_> = report.pairs.into_iter().flat_map(<[_; 2]>::from).collect();
             if !unmet.is_disjoint(&met)
-                && run(7, &steps).violations.into_keys().any(|it| it != Invariant::DelaysHold)
+                && run(7, &steps)
+                    .violations
+                    .into_keys()
+                    .any(|invariant| invariant != Invariant::DelaysHold)
             {
                 unmet.retain(|feature| !met.contains(feature));
             }

@@ -32,13 +32,13 @@ pub(crate) fn run(version: u32, steps: &[Step]) -> Report {
     let limits = Limits {
         retention_ms: 2 * REPEAT_MS,
         tombstone_floor_ms: 0,
-        memory_ms: REPEAT_MS,
+        operation_retention_ms: REPEAT_MS,
         steps_max: 3,
         ..Limits::default()
     };
     let mut run = Run { state: State::with_limits(limits), version, ..Run::default() };
     let first = if steps.contains(&Step::Upgrade) { 6 } else { version };
-    run.send(vec![Command::Switch(Version(first))]);
+    run.send(vec![Command::SwitchVersion(Version(first))]);
     let resume = Queue::ALL.map(|queue| Step::Set(queue, Setting::Paused(false)));
     let create: &[Step] = if steps.first() == Some(&Step::PauseAll(true)) { &[] } else { &resume };
     for step in create.iter().chain(steps).chain(&resume) {
@@ -63,7 +63,7 @@ pub(crate) fn run(version: u32, steps: &[Step]) -> Report {
 struct Delivery {
     job: usize,
     queue: Queue,
-    holding: LeaseRef,
+    lease: LeaseRef,
     deadline: u64,
     has_started: bool,
     is_held: bool,
@@ -161,8 +161,8 @@ impl Run {
             Step::Shortage(is_short) => {
                 self.is_short =
                     self.send(vec![Command::SetShortage(is_short)]).is_some() && is_short;
-                self.send(vec![Command::MakeRoom(EvictFinishedJobs {
-                    most: 1,
+                self.send(vec![Command::EvictFinishedJobs(EvictFinishedJobs {
+                    max_jobs: 1,
                     with_results: true,
                 })]);
             }
@@ -225,7 +225,7 @@ impl Run {
     fn change_outdated(&mut self, position: usize) {
         let job = self.users.jobs[position].add.job.id.clone();
         let Some(version) = self.state.version_of(&RecordName::Job(job.clone())) else { return };
-        let deliveries = self.deliveries.iter().filter(|it| it.job == position).count();
+        let deliveries = self.deliveries.iter().filter(|delivery| delivery.job == position).count();
         let earlier = self.read_versions.insert(position, (version, deliveries));
         let Some((outdated, _)) = earlier.filter(|(_, before)| *before < deliveries) else {
             return;
@@ -249,7 +249,7 @@ impl Run {
 
     fn upgrade(&mut self) {
         if self.state.version() < self.version {
-            self.send(vec![Command::Switch(Version(self.version))]);
+            self.send(vec![Command::SwitchVersion(Version(self.version))]);
 
             self.users.violations.clear();
             self.users.has_legacy_periods =
@@ -267,7 +267,7 @@ impl Run {
         for position in 0..self.users.jobs.len() {
             let id = &self.users.jobs[position].add.job.id;
             let Some(outline) = self.state.outline(id) else { continue };
-            let why = self.state.why(id);
+            let why = self.state.explain_wait(id);
             self.follow_family(position, outline.state, why.is_some());
             let job = &mut self.users.jobs[position];
             job.effects.extend(why.iter().flat_map(|why| &why.obstacles).filter_map(|reason| {
@@ -289,14 +289,18 @@ impl Run {
             let is_leased = |state| matches!(state, JobState::Claimed | JobState::Running);
             let has_ended = is_leased(job.state) && !is_leased(outline.state);
             job.effects.extend((has_ended && self.is_short).then_some(Feature::Shortage));
-            for (age, delivery) in
-                self.deliveries.iter_mut().rev().filter(|it| it.job == position).enumerate()
+            for (age, delivery) in self
+                .deliveries
+                .iter_mut()
+                .rev()
+                .filter(|delivery| delivery.job == position)
+                .enumerate()
             {
                 delivery.is_forgotten |= age > 0 && (has_ended && self.is_short || why.is_none());
                 let was_held = has_ended && std::mem::take(&mut delivery.is_held);
                 if was_held && job.is(Fact::Final) && self.state.version() >= 10 {
                     job.runs_until = job.runs_until.max(delivery.deadline);
-                    self.cancelled.push(delivery.holding.clone());
+                    self.cancelled.push(delivery.lease.clone());
                 } else if was_held && !job.is(Fact::Final) {
                     job.effects.insert(Feature::LostLeases);
                     if job.add.conditions.run_max_ms.is_some() {
@@ -322,7 +326,7 @@ impl Run {
         let (id, route) = match reply {
             Some(CommandReply::Added(mut jobs)) => (jobs.remove(0).id, None),
             Some(CommandReply::AddedTo { job, .. }) => (job, Some(Feature::Sqs)),
-            Some(CommandReply::OnSchedule { mut jobs, .. }) if !jobs.is_empty() => {
+            Some(CommandReply::ScheduleChanged { mut jobs, .. }) if !jobs.is_empty() => {
                 (jobs.remove(0), Some(Feature::Schedules))
             }
             _ => return,
@@ -342,7 +346,7 @@ impl Run {
         }
         let is_set = self.operate(Action::SetSchedule(Box::new(SetSchedule {
             schedule: schedule.clone(),
-            times: Recurrence::Every(1),
+            recurrence: Recurrence::Every(1),
             job: add.job.clone(),
             conditions: add.conditions.clone(),
             missed: MissedRunPolicy::Last,
@@ -365,7 +369,7 @@ impl Run {
             missed: 1,
             next: Some(WallMs(from.0 + 2)),
         };
-        let reply = self.send(vec![Command::Fire(Box::new(fire))]);
+        let reply = self.send(vec![Command::FireSchedule(Box::new(fire))]);
         let overlaps = self
             .users
             .jobs
@@ -410,11 +414,11 @@ impl Run {
                 .extend(grant.payload.bytes.stored().map(|_| Feature::LongPayloads));
             self.users.jobs[job].unstarted.retain(|_| !starts);
             self.calls.last_mut().unwrap().deliveries.push(self.deliveries.len());
-            let holding = LeaseRef { job: grant.job, token: grant.token };
+            let lease = LeaseRef { job: grant.job, token: grant.token };
             self.deliveries.push(Delivery {
                 job,
                 queue,
-                holding,
+                lease,
                 deadline: grant.deadline.0,
                 has_started: starts,
                 is_held: true,
@@ -424,9 +428,11 @@ impl Run {
     }
 
     fn end(&mut self, position: usize, end: End) {
-        let fits = |it: &Delivery| it.is_held && !(end == End::Unstarted && it.has_started);
+        let fits = |delivery: &Delivery| {
+            delivery.is_held && !(end == End::Unstarted && delivery.has_started)
+        };
         let held: Vec<usize> =
-            (0..self.deliveries.len()).filter(|it| fits(&self.deliveries[*it])).collect();
+            (0..self.deliveries.len()).filter(|number| fits(&self.deliveries[*number])).collect();
         if let Some(position) = position.checked_rem(held.len()) {
             self.end_delivery(held[position], end);
         } else {
@@ -436,10 +442,10 @@ impl Run {
 
     /// Lets the handlers of all cancelled jobs end.
     fn report_cancelled(&mut self) {
-        for holding in std::mem::take(&mut self.cancelled) {
-            let position = self.users.position(&holding.job);
+        for lease in std::mem::take(&mut self.cancelled) {
+            let position = self.users.position(&lease.job);
             self.users.jobs[position].runs_until = 0;
-            self.send(vec![Command::Release(Release { holding, delay_ms: 0 })]);
+            self.send(vec![Command::Release(Release { lease, delay_ms: 0 })]);
         }
     }
 
@@ -448,18 +454,18 @@ impl Run {
             return self.report_outage(delivery, ms, counts);
         }
         self.deliveries[delivery].is_held = false;
-        let Delivery { job, queue, holding, .. } = self.deliveries[delivery].clone();
+        let Delivery { job, queue, lease, .. } = self.deliveries[delivery].clone();
         let (now, job, limits) =
             (self.users.now, &mut self.users.jobs[job], &mut self.users.queues[queue as usize]);
         let error = Some(job.error().into());
         let fail =
-            |retry| Command::Fail(Fail { holding: holding.clone(), error: error.clone(), retry });
-        let release = |delay_ms| Command::Release(Release { holding: holding.clone(), delay_ms });
+            |retry| Command::Fail(Fail { lease: lease.clone(), error: error.clone(), retry });
+        let release = |delay_ms| Command::Release(Release { lease: lease.clone(), delay_ms });
         job.unstarted.retain(|_| end == End::Unstarted);
         job.facts.extend((end == End::Unstarted).then_some(Fact::Lost));
         let is_snooze = matches!(end, End::Snooze(1..) | End::RetryAfter { counts: false, .. });
         if is_snooze {
-            job.snooze_steps(holding.token);
+            job.snooze_steps(lease.token);
         }
         let lacks_children = job.sets.iter().any(|set| !set.is_dropped && !set.is_whole());
         job.facts.extend((is_snooze && lacks_children).then_some(Fact::BackedOff));
@@ -475,7 +481,7 @@ impl Run {
                         .chain((queue != Queue::Dead).then_some(Fact::Succeeded)),
                 );
                 let result = Some(job.result());
-                vec![Command::Complete(Complete { holding, result, then: vec![] })]
+                vec![Command::Complete(Complete { lease, result, follow_ups: vec![] })]
             }
             End::Fail | End::Outage { .. } => vec![fail(Retry::Backoff)],
             End::FailForGood => {
@@ -497,20 +503,20 @@ impl Run {
                 if job.add.conditions.share.is_some() {
                     limits.share.paused_until = limits.share.paused_until.max(now + ms);
                 }
-                let pause = Command::PauseShare(PauseShare { holding: holding.clone(), ms });
+                let pause = Command::PauseShare(PauseShare { lease: lease.clone(), ms });
                 vec![pause, if counts { fail(Retry::After(ms)) } else { release(ms) }]
             }
             End::Unstarted => {
                 job.effects.insert(Feature::Prefetch);
-                limits.whole.refund(holding.token);
-                limits.share.refund(holding.token);
-                vec![calls::release_unstarted(&self.state, holding)]
+                limits.whole.refund(lease.token);
+                limits.share.refund(lease.token);
+                vec![calls::release_unstarted(&self.state, lease)]
             }
             End::Reveal => {
                 job.lose_lease(self.state.version(), now);
                 job.effects.insert(Feature::Sqs);
                 return assert!(
-                    self.send(vec![Command::SetLease(SetLease { holding, lease_ms: 0 })]).is_some()
+                    self.send(vec![Command::SetLease(SetLease { lease, lease_ms: 0 })]).is_some()
                 );
             }
         };
@@ -524,16 +530,16 @@ impl Run {
     /// The SQS API acknowledges every delete on a standard queue.
     fn delete(&mut self, position: usize) {
         let Some(position) = position.checked_rem(self.deliveries.len()) else { return };
-        let Delivery { job, queue, holding, is_held, is_forgotten, .. } =
+        let Delivery { job, queue, lease, is_held, is_forgotten, .. } =
             self.deliveries[position].clone();
         if is_held {
             return self.end_delivery(position, End::Complete);
         }
-        let cancel = Command::CancelLate(CancelByToken { holding, queue: queue.name() });
+        let cancel = Command::CancelByToken(CancelByToken { lease, queue: queue.name() });
         let by_token = self.users.jobs[job].add.by_token && queue != Queue::Dead;
         let is_cancelled =
             self.send(vec![if by_token { calls::by_token(cancel) } else { cancel }]).is_some();
-        let has_dependents = self.users.dependents(job).any(|it| it.state == JobState::Blocked);
+        let has_dependents = self.users.dependents(job).any(|job| job.state == JobState::Blocked);
         let job = &mut self.users.jobs[job];
         job.effects.extend(is_cancelled.then_some(Feature::Sqs));
         if is_cancelled
@@ -565,7 +571,7 @@ impl Run {
             }
             JobAction::RetryFrom(name) => self.operate(Action::RetryFrom {
                 job: id,
-                from: name.map(|it| it.parse().unwrap()),
+                from: name.map(|name| name.parse().unwrap()),
                 dependencies: Dependencies::Await,
             }),
             JobAction::RetryOnly(name) => {
@@ -590,7 +596,7 @@ impl Run {
             JobAction::Cancel => _ = job.facts.insert(Fact::Final),
             JobAction::Discard => _ = job.facts.insert(Fact::Discarded),
             JobAction::Retry | JobAction::RetryIgnoringDependencies if is_stopped => {
-                self.note_retry_of_stopped(position);
+                self.record_retry_of_stopped(position);
             }
             JobAction::Retry | JobAction::RetryIgnoringDependencies => {
                 job.effects.insert(Feature::Retry);
@@ -634,9 +640,9 @@ impl Run {
         let Some(call) = self.calls.iter().rev().nth(position).cloned() else { return };
         let is_claim = matches!(call.reply, CommandReply::Claimed(_));
         let is_outside_window = |delivery: &usize| {
-            let Delivery { job, holding, is_held, is_forgotten, .. } = &self.deliveries[*delivery];
+            let Delivery { job, lease, is_held, is_forgotten, .. } = &self.deliveries[*delivery];
             // Neither a tombstone nor the short record of a shortage has a claim's request id.
-            let lacks_claim = self.state.why(&holding.job).is_none()
+            let lacks_claim = self.state.explain_wait(&lease.job).is_none()
                 || self.users.jobs[*job].effects.contains(&Feature::Shortage);
             *is_forgotten || is_claim && !is_held && lacks_claim
         };
@@ -651,7 +657,8 @@ impl Run {
         };
         let before = reads(&self.state);
         let mut commands = call.commands.clone();
-        if let ([Command::AddWith(add)], 7..) = (&mut commands[..], self.state.version()) {
+        if let ([Command::AddWithConditions(add)], 7..) = (&mut commands[..], self.state.version())
+        {
             add.jobs[0].tags.insert("traceparent".into(), "of the repeat".into());
         }
         let reply = self.send(commands);
@@ -731,7 +738,7 @@ impl Run {
                     self.step(&Step::Run(queue));
                 }
             }
-            while self.deliveries.iter().any(|it| it.is_held) {
+            while self.deliveries.iter().any(|delivery| delivery.is_held) {
                 self.step(&Step::End(0, End::Complete));
             }
             if self.deliveries.len() > before {

@@ -73,7 +73,7 @@ pub(crate) struct Profile {
 }
 
 impl Profile {
-    pub(crate) fn of(seed: u64) -> Self {
+    pub(crate) fn from_seed(seed: u64) -> Self {
         let (retention_ms, tombstone_floor_ms) =
             if (seed / 5).is_multiple_of(3) { (4_000, 6_000) } else { (300, 500) };
         let is_forgetful = seed % 7 < 2;
@@ -82,9 +82,13 @@ impl Profile {
             tombstone_floor_ms,
             tombstones_max: if (seed / 4).is_multiple_of(3) { 4 } else { 1_000 },
             steps_max: [2, 2_000, 4, 2_000][(seed % 4) as usize],
-            memory_ms: if is_forgetful || (seed / 3).is_multiple_of(4) { 1_500 } else { 300_000 },
-            memory_max: if is_forgetful { 12 } else { 1_000_000 },
-            worker_ms: [500, 3_000, 3_600_000][(seed / 2 % 3) as usize],
+            operation_retention_ms: if is_forgetful || (seed / 3).is_multiple_of(4) {
+                1_500
+            } else {
+                300_000
+            },
+            operations_max: if is_forgetful { 12 } else { 1_000_000 },
+            worker_retention_ms: [500, 3_000, 3_600_000][(seed / 2 % 3) as usize],
             workers_max: [1, 2, 100, 100, 100][(seed / 3 % 5) as usize],
         };
         let is_crowded = limits.steps_max < 2_000;
@@ -203,7 +207,10 @@ impl Generator {
         if self.profile.version > 4 && self.profile.releases < 10 && self.one_in(6) {
             let jobs = [0, 1, 3, 600][self.below(4) as usize];
             let with_results = !self.one_in(3);
-            commands.push(Command::MakeRoom(EvictFinishedJobs { most: jobs, with_results }));
+            commands.push(Command::EvictFinishedJobs(EvictFinishedJobs {
+                max_jobs: jobs,
+                with_results,
+            }));
         }
         if self.profile.has_tokens {
             self.add_tokens(&mut commands);
@@ -248,11 +255,11 @@ impl Generator {
     fn add_new_ones(&mut self, commands: &mut Vec<Command>) {
         if self.term == 0 {
             self.term = 1;
-            commands.insert(0, Command::Switch(Version(self.profile.version.min(5))));
+            commands.insert(0, Command::SwitchVersion(Version(self.profile.version.min(5))));
         } else if self.one_in(12) {
             self.term += u64::from(!self.one_in(5));
             let lost_ms = [0, 900, 2_500, -700][self.below(4) as usize];
-            commands.insert(0, Command::TakeOver(BeginTerm { term: self.term, lost_ms }));
+            commands.insert(0, Command::BeginTerm(BeginTerm { term: self.term, lost_ms }));
         }
         if self.one_in(3) {
             let operation = self.operation_on_letters();
@@ -292,8 +299,8 @@ impl Generator {
             for claimed in claimed {
                 if let ClaimedJob::Granted(grant) = claimed {
                     self.holdings.push(LeaseRef { job: grant.job.clone(), token: grant.token });
-                    self.recent.note(grant);
-                    self.families.note(grant);
+                    self.recent.record(grant);
+                    self.families.record(grant);
                 }
             }
         }
@@ -333,15 +340,15 @@ impl Generator {
     }
 
     fn settle(&mut self) -> Command {
-        let holding = self.holding();
+        let lease = self.holding();
         if self.below(10) < self.profile.releases {
             let delay_ms = if self.one_in(4) { 50 } else { 0 };
-            return Command::Release(Release { holding, delay_ms });
+            return Command::Release(Release { lease, delay_ms });
         }
         if self.one_in(2) {
-            let then = if self.one_in(3) { self.jobs(2) } else { Vec::new() };
+            let follow_ups = if self.one_in(3) { self.jobs(2) } else { Vec::new() };
             let result = self.one_in(2).then(|| Bytes::from_static(b"[1]"));
-            return Command::Complete(Complete { holding, result, then });
+            return Command::Complete(Complete { lease, result, follow_ups });
         }
         let retry = match self.below(6) {
             0 => Retry::Never,
@@ -350,7 +357,7 @@ impl Generator {
             _ => Retry::Backoff,
         };
         let error = self.one_in(2).then(|| format!("error {}", self.below(3)).into());
-        Command::Fail(Fail { holding, error, retry })
+        Command::Fail(Fail { lease, error, retry })
     }
 
     pub(super) fn id_numbered(number: u32) -> JobId {
@@ -550,7 +557,8 @@ impl Generator {
 
     /// Mostly the last one that claimed. Command workers do not come back under a session that is down.
     fn worker_down(&mut self) -> WorkerDown {
-        let claimed = self.claims.iter().rev().find_map(|it| it.session.zip(Some(&it.worker)));
+        let claimed =
+            self.claims.iter().rev().find_map(|claim| claim.session.zip(Some(&claim.worker)));
         let down = match claimed.map(|(session, worker)| (worker.clone(), session)) {
             Some((worker, session)) if !self.one_in(4) => WorkerDown { worker, session },
             _ => WorkerDown { worker: self.worker(), session: self.session() },
@@ -567,18 +575,18 @@ impl Generator {
         let reach = if self.one_in(3) { 100 } else { 6 };
         let recent = u32::try_from(self.holdings.len().min(reach)).unwrap();
         let index = self.holdings.len() - 1 - self.below(recent) as usize;
-        let mut holding = self.holdings[index].clone();
+        let mut lease = self.holdings[index].clone();
         if self.one_in(40) {
-            holding.job = self.id();
+            lease.job = self.id();
         }
-        holding
+        lease
     }
 
     fn heartbeat(&mut self) -> Heartbeat {
         let worker = self.one_in(2).then(|| self.worker());
         let beats = 0..=self.below(3);
         let items = beats.map(|_| HeartbeatItem {
-            holding: self.holding(),
+            lease: self.holding(),
             lease_ms: match self.below(4) {
                 0 => Some(1),
                 1 => Some(u64::from(self.below(1_000))),

@@ -59,9 +59,9 @@ pub(crate) fn compare_everything(state: &State, model: &Model) -> Result<(), Str
             same("the dependencies", &state.dependencies(&job.new.id), &expected)?;
         }
         for token in job.attempts.iter().map(|attempt| Token(attempt.token)) {
-            let holding = LeaseRef { job: job.new.id.clone(), token };
-            let expected = model.session_under(&holding);
-            same("whose session holds it", &state.session_under(&holding), &expected)?;
+            let lease = LeaseRef { job: job.new.id.clone(), token };
+            let expected = model.session_under(&lease);
+            same("whose session holds it", &state.session_under(&lease), &expected)?;
         }
     }
     for grave in &model.graves {
@@ -85,7 +85,12 @@ pub(crate) fn compare_everything(state: &State, model: &Model) -> Result<(), Str
     let audit = state.audit().before(u64::MAX).map(|(number, record)| (number, (**record).clone()));
     let expected: Vec<_> = model.audit.iter().rev().cloned().collect();
     same("the audit", &audit.collect(), &expected)?;
-    let next = model.schedules.iter().filter(|it| !it.is_paused).filter_map(|it| it.next).min();
+    let next = model
+        .schedules
+        .iter()
+        .filter(|schedule| !schedule.is_paused)
+        .filter_map(|schedule| schedule.next)
+        .min();
     same("the next time", &state.next_schedule().map(|next| next.0), &next)?;
     same("the workers", &state.workers(None, usize::MAX), &model.workers())?;
     let names = WORKERS.map(worker);
@@ -98,10 +103,13 @@ pub(crate) fn compare_everything(state: &State, model: &Model) -> Result<(), Str
 
 fn compare_saved(state: &State, model: &Model, job: &Job) -> Result<(), String> {
     let (id, saved) = (&job.new.id, state.saved(&job.new.id).unwrap());
-    let steps =
-        saved.steps().iter().map(|it| (SaveTarget::Step(it.name.clone()), it.value.clone(), it.at));
-    let checkpoint =
-        saved.checkpoint().map(|it| (SaveTarget::Checkpoint(it.number), it.value.clone(), it.at));
+    let steps = saved
+        .steps()
+        .iter()
+        .map(|value| (SaveTarget::Step(value.name.clone()), value.value.clone(), value.at));
+    let checkpoint = saved.checkpoint().map(|checkpoint| {
+        (SaveTarget::Checkpoint(checkpoint.number), checkpoint.value.clone(), checkpoint.at)
+    });
     let mut waits: Vec<_> = saved.waits().collect();
     waits.sort_by_key(|wait| wait.name);
     same(
@@ -115,7 +123,11 @@ fn compare_saved(state: &State, model: &Model, job: &Job) -> Result<(), String> 
 fn compare_sets(state: &State, model: &Model, job: &Job) -> Result<(), String> {
     let id = &job.new.id;
     let children = state.children(id);
-    same("whether it is a batch", &children.is_some_and(|it| it.is_batch()), &job.is_batch)?;
+    same(
+        "whether it is a batch",
+        &children.is_some_and(|children| children.is_batch()),
+        &job.is_batch,
+    )?;
     let sets = children.into_iter().flat_map(ChildrenView::sets).map(|set| {
         let rows: Vec<_> = set.rows(0..u32::MAX, |_| true).collect();
         (set.id, set.name, set.digest, set.counts, set.is_read, rows)
@@ -136,8 +148,13 @@ fn compare_workflow(saved: &SavedView, model: &Model, job: &Job) -> Result<(), S
     same("the started steps", &saved.started().collect(), &job.started())?;
     same("the stop", &saved.stop.as_ref(), &job.stop())?;
     same("the order of outcomes", &saved.order(), &job.order())?;
-    let unread: Vec<_> = saved.messages().iter().map(|it| (&it.topic, &it.value, it.at)).collect();
-    let expected = job.unread().into_iter().map(|it| (&it.topic, &it.value, it.at));
+    let unread: Vec<_> = saved
+        .messages()
+        .iter()
+        .map(|message| (&message.topic, &message.value, message.at))
+        .collect();
+    let expected =
+        job.unread().into_iter().map(|message| (&message.topic, &message.value, message.at));
     same("the unread messages", &unread, &expected.collect())?;
     same("the dropped messages", &saved.dropped_messages, &job.dropped_messages())?;
     if job.is_leased() {
@@ -160,7 +177,7 @@ pub(crate) fn compare_at_random(
     let share = ShareName::parse(["s", "t"][below(2)]).ok();
     let after = share.as_ref().filter(|_| below(3) == 0);
     let mut limited = model.limited_shares(&name);
-    limited.retain(|it| Some(&it.share) > after);
+    limited.retain(|limited_share| Some(&limited_share.share) > after);
     same("the limited shares", &state.limited_shares(&name, after).collect(), &limited)?;
     let (after, limit) = (worker(WORKERS[below(4)]), below(3));
     same("what a name holds", &state.for_name(&after, limit), &model.for_name(&after, limit))?;
@@ -194,7 +211,7 @@ pub(crate) fn compare_at_random(
         ..Filter::default()
     };
     let searched = state.to_search(&filter, None).into_iter();
-    let searched = searched.map(|payload| Ok((payload.rev, filter.is_in(stored.of(&payload)?))));
+    let searched = searched.map(|payload| Ok((payload.rev, filter.is_in(stored.get(&payload)?))));
     let filter = Filter { searched: searched.collect::<Result<_, String>>()?, ..filter };
     let (numbers, next) = state.numbers(&filter, None, 1_000);
     let mut views = model.list(&filter, None);
@@ -219,10 +236,10 @@ pub(crate) fn compare_why(state: &State, model: &mut Model, seed: u64) -> Result
     let pending = all.clone().filter(|at| model.jobs[*at].state_seen() == JobState::Pending);
     for at in [pending.choose(&mut rng), all.choose(&mut rng)].into_iter().flatten() {
         let id = model.jobs[at].new.id.clone();
-        let mut obstacles = state.why(&id).map_or_else(Vec::new, |waits| waits.obstacles);
-        obstacles.retain(|it| {
+        let mut obstacles = state.explain_wait(&id).map_or_else(Vec::new, |waits| waits.obstacles);
+        obstacles.retain(|wait_reason| {
             !matches!(
-                it,
+                wait_reason,
                 WaitReason::Delayed { .. }
                     | WaitReason::Dependencies { .. }
                     | WaitReason::Group { .. }

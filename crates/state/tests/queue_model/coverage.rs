@@ -762,14 +762,14 @@ pub(crate) fn assert_has_seen_everything(tally: &Tally, version: u32) {
     }
     let onces = [CallEffect::First, CallEffect::Duplicate];
     let of_repeatable =
-        REPEATABLE.iter().flat_map(|verb| onces.map(|once| format!("{verb} {once:?}")));
+        REPEATABLE.iter().flat_map(|verb| onces.map(|effect| format!("{verb} {effect:?}")));
     let since_4 = if version >= 4 { SINCE_4 } else { &[] };
     let since_5 = if version >= 5 { SINCE_5 } else { &[] };
     let before_5 = if version < 5 { BEFORE_5 } else { &[] };
     let onces = ONCE.iter().chain(since_4).chain(since_5).chain(before_5);
     let onces = onces.map(|name| (*name).to_owned());
     for name in of_repeatable.chain(onces) {
-        let is_new = [since_4, since_5].iter().any(|it| it.contains(&&*name));
+        let is_new = [since_4, since_5].iter().any(|values| values.contains(&&*name));
         assert_has_seen(tally, &name, if is_new { 20 } else { 100 });
     }
 }
@@ -780,12 +780,12 @@ fn assert_has_seen(tally: &Tally, name: &str, least: u64) {
 }
 
 fn names_of(reply: &CommandReply) -> Vec<String> {
-    let named = |verb: &str, once: &CallEffect| vec![format!("{verb} {once:?}")];
+    let named = |verb: &str, effect: &CallEffect| vec![format!("{verb} {effect:?}")];
     match reply {
         CommandReply::Added(jobs) => jobs.iter().flat_map(names_of_added).collect(),
         CommandReply::Claimed(jobs) if jobs.is_empty() => vec!["claimed nothing".into()],
         CommandReply::Claimed(jobs) => jobs.iter().map(name_of_claimed).collect(),
-        CommandReply::Started(once) => named("started", once),
+        CommandReply::Started(effect) => named("started", effect),
         CommandReply::Heartbeat { items, drain } => items
             .iter()
             .map(|item| match item.status {
@@ -795,46 +795,48 @@ fn names_of(reply: &CommandReply) -> Vec<String> {
             })
             .chain(drain.then(|| "heartbeat told to drain".into()))
             .collect(),
-        CommandReply::Completed { once, then } if then.is_empty() => named("completed", once),
-        CommandReply::Completed { once, .. } => vec![format!("completed {once:?} with then")],
-        CommandReply::Retrying { once, .. } => named("retrying", once),
-        CommandReply::Failed(once) => named("failed", once),
-        CommandReply::Released(once) => named("released", once),
-        CommandReply::Cancelled(once) => named("cancelled", once),
-        CommandReply::Retried { once, jobs } if jobs.is_empty() => named("retried none", once),
-        CommandReply::Retried { once, .. } => named("retried some", once),
-        CommandReply::QueueSet { once, is_new: true } => named("queue made", once),
-        CommandReply::QueueSet { once, .. } => named("queue set", once),
-        CommandReply::Purged { once, count: 0 } => named("purged none", once),
-        CommandReply::Purged { once, .. } => named("purged some", once),
-        CommandReply::QueueDeleted(once) => named("queue deleted", once),
-        CommandReply::DrainSet(once) => named("drain set", once),
-        CommandReply::WorkerDown(once) => named("worker down", once),
-        CommandReply::Switched(once) => named("switched", once),
-        CommandReply::TakenOver(once) => named("took over", once),
-        CommandReply::Discarded { once, count: 0 } => named("discarded none", once),
-        CommandReply::Discarded { once, .. } => named("discarded some", once),
+        CommandReply::Completed { effect, follow_ups } if follow_ups.is_empty() => {
+            named("completed", effect)
+        }
+        CommandReply::Completed { effect, .. } => vec![format!("completed {effect:?} with then")],
+        CommandReply::Retrying { effect, .. } => named("retrying", effect),
+        CommandReply::Failed(effect) => named("failed", effect),
+        CommandReply::Released(effect) => named("released", effect),
+        CommandReply::Cancelled(effect) => named("cancelled", effect),
+        CommandReply::Retried { effect, jobs } if jobs.is_empty() => named("retried none", effect),
+        CommandReply::Retried { effect, .. } => named("retried some", effect),
+        CommandReply::QueueSet { effect, is_new: true } => named("queue made", effect),
+        CommandReply::QueueSet { effect, .. } => named("queue set", effect),
+        CommandReply::Purged { effect, count: 0 } => named("purged none", effect),
+        CommandReply::Purged { effect, .. } => named("purged some", effect),
+        CommandReply::QueueDeleted(effect) => named("queue deleted", effect),
+        CommandReply::DrainSet(effect) => named("drain set", effect),
+        CommandReply::WorkerDown(effect) => named("worker down", effect),
+        CommandReply::Switched(effect) => named("switched", effect),
+        CommandReply::TermBegun(effect) => named("took over", effect),
+        CommandReply::Discarded { effect, count: 0 } => named("discarded none", effect),
+        CommandReply::Discarded { effect, .. } => named("discarded some", effect),
         CommandReply::RetentionSet(_) => vec!["retention set".into()],
-        CommandReply::DeadLettersBound(once) => named("dead letters bound", once),
-        CommandReply::OnJobs { once, .. } => named("done to many", once),
-        CommandReply::JobChanged(once) => named("job changed", once),
-        CommandReply::OnSchedule { once, .. } => named("on a schedule", once),
-        CommandReply::AccessChanged(once) => named("access changed", once),
-        CommandReply::Audited(once) => named("audited", once),
+        CommandReply::DeadLetterLimitsSet(effect) => named("dead letters bound", effect),
+        CommandReply::BulkApplied { effect, .. } => named("done to many", effect),
+        CommandReply::JobChanged(effect) => named("job changed", effect),
+        CommandReply::ScheduleChanged { effect, .. } => named("on a schedule", effect),
+        CommandReply::AccessChanged(effect) => named("access changed", effect),
+        CommandReply::Audited(effect) => named("audited", effect),
         CommandReply::SharePaused => vec!["pause of a share accepted".into()],
-        CommandReply::AddedTo { once, .. } => named("added to a queue", once),
+        CommandReply::AddedTo { effect, .. } => named("added to a queue", effect),
         CommandReply::ShortageSet => vec!["shortage set".into()],
         CommandReply::Saved { is_same: false, .. } => vec!["step keeps its first value".into()],
-        CommandReply::Saved { once, .. } => named("saved", once),
-        CommandReply::Waited { once, status } => named(&format!("wait {status:?}"), once),
-        CommandReply::Signalled(once) => named("signalled", once),
-        CommandReply::ErrorSaved { once, .. } => named("error saved", once),
-        CommandReply::ChildrenAdded { once, .. } => named("page", once),
+        CommandReply::Saved { effect, .. } => named("saved", effect),
+        CommandReply::Waited { effect, status } => named(&format!("wait {status:?}"), effect),
+        CommandReply::Signalled(effect) => named("signalled", effect),
+        CommandReply::ErrorSaved { effect, .. } => named("error saved", effect),
+        CommandReply::ChildrenAdded { effect, .. } => named("page", effect),
         CommandReply::Proceeded(verdict) => vec![name_of_verdict(verdict).into()],
         CommandReply::Announced => vec!["worker announced".into()],
         CommandReply::LeaseSet => vec!["lease set".into()],
-        CommandReply::RoomMade(0) => vec!["no room to make".into()],
-        CommandReply::RoomMade(_) => vec!["room made".into()],
+        CommandReply::Evicted(0) => vec!["no room to make".into()],
+        CommandReply::Evicted(_) => vec!["room made".into()],
     }
 }
 
@@ -850,11 +852,11 @@ fn name_of_verdict(verdict: &Verdict) -> &'static str {
 }
 
 fn names_of_added(added: &AddedJob) -> Vec<String> {
-    let mut names = vec![format!("added {:?}", added.once)];
-    if added.once == CallEffect::First && added.state == JobState::Blocked {
+    let mut names = vec![format!("added {:?}", added.effect)];
+    if added.effect == CallEffect::First && added.state == JobState::Blocked {
         names.push("added blocked".into());
     }
-    if added.once == CallEffect::First && added.state == JobState::Failed {
+    if added.effect == CallEffect::First && added.state == JobState::Failed {
         names.push("added doomed".into());
     }
     names

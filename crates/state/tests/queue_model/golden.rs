@@ -69,18 +69,18 @@ fn full_state() -> State {
     let failed = holding("failed", 4);
     apply(
         201,
-        vec![Command::Fail(Fail {
-            holding: failed,
-            error: Some("no".into()),
-            retry: Retry::Never,
-        })],
+        vec![Command::Fail(Fail { lease: failed, error: Some("no".into()), retry: Retry::Never })],
     );
     apply(202, vec![add(vec![job("completed")]), claim(2)]); // 6 and 7
-    let then = vec![NewJob { group: Some(GroupName::parse("group").unwrap()), ..job("running") }];
+    let follow_ups =
+        vec![NewJob { group: Some(GroupName::parse("group").unwrap()), ..job("running") }];
     let (completed, result) = (holding("completed", 7), Some(Bytes::from_static(b"[1]")));
-    apply(203, vec![Command::Complete(Complete { holding: completed, result, then }), claim(3)]); // 10
+    apply(
+        203,
+        vec![Command::Complete(Complete { lease: completed, result, follow_ups }), claim(3)],
+    ); // 10
     let progress = Some(Bytes::from_static(b"0.5"));
-    let items = vec![HeartbeatItem { holding: holding("running", 10), lease_ms: None, progress }];
+    let items = vec![HeartbeatItem { lease: holding("running", 10), lease_ms: None, progress }];
     apply(204, vec![Command::Heartbeat(Heartbeat { worker: None, items })]);
     let more = vec![
         NewJob { delay: Delay::For(1_000), ..job("delayed") },
@@ -153,14 +153,17 @@ fn bytes_of_a_snapshot_are_those_of_its_version() {
 /// A job with every condition, one that waits for some of its dependencies, a private queue, and a worker that is kept free.
 #[test]
 fn bytes_of_conditions_are_those_of_version_4() {
-    let private: BTreeSet<QueueName> = [QueueName::parse("private").unwrap()].into();
+    let private_queues: BTreeSet<QueueName> = [QueueName::parse("private").unwrap()].into();
     let needs = [("cores".into(), Need::Amount(2)), ("zone".into(), Need::Kind("a".into()))];
     let held = Conditions { needs: needs.into(), run_max_ms: Some(500), ..Conditions::default() };
     let shared = Conditions { share: ShareName::parse("s").ok(), ..Conditions::default() };
     let some = Conditions { depends_min: Some(1), ..Conditions::default() };
     let waiting = NewJob { depends_on: vec![id("one"), id("two")], ..job("waiting") };
-    let jobs =
-        vec![job("one"), NewJob { queue: private.first().unwrap().clone(), ..job("two") }, waiting];
+    let jobs = vec![
+        job("one"),
+        NewJob { queue: private_queues.first().unwrap().clone(), ..job("two") },
+        waiting,
+    ];
     let conditions = vec![held, shared, some];
     let capacity: Capacity = [
         ("cores".into(), Resource::Amount(2)),
@@ -169,27 +172,30 @@ fn bytes_of_conditions_are_those_of_version_4() {
     .into();
     let claim_with = |number| {
         let Command::Claim(claim) = claim(number) else { panic!("it is a claim") };
-        Command::ClaimWith(Box::new(ClaimWithCapacity { claim, capacity: capacity.clone() }))
+        Command::ClaimWithCapacity(Box::new(ClaimWithCapacity {
+            claim,
+            capacity: capacity.clone(),
+        }))
     };
     let placement = SetPlacement { is_private: None, reserve_after_ms: Patch::Set(0) };
     let set = SetQueue::unchanged(job("one").queue);
-    let place = operate(1, Action::PlaceQueue { set, placement });
+    let command = operate(1, Action::PlaceQueue { set, placement });
     let needs = [("cores".into(), Need::Amount(1))].into();
     let great = Conditions { needs, ..Conditions::default() };
     let others = AddWithConditions {
         jobs: vec![job("great"), job("small")],
         conditions: vec![great, Conditions::default()],
-        private: BTreeSet::new(),
+        private_queues: BTreeSet::new(),
     };
-    let add = Command::AddWith(AddWithConditions { jobs, conditions, private });
+    let add = Command::AddWithConditions(AddWithConditions { jobs, conditions, private_queues });
     let mut state = State::default();
     let stamp = Stamp { clock: ClockMs(1), wall: WallMs(1_000_000) };
     let commands = vec![
-        Command::Switch(Version(4)),
-        place,
+        Command::SwitchVersion(Version(4)),
+        command,
         add,
         claim_with(1),
-        Command::AddWith(others),
+        Command::AddWithConditions(others),
         claim_with(2),
     ];
     for outcome in state.apply(Entry { stamp, commands }).outcomes {
@@ -217,7 +223,7 @@ fn bytes_of_what_version_4_keeps_are_those_of_its_version() {
     let changed = ChangeJob { job: id("one"), change, by: Some("ann".into()) };
     let schedule = SetSchedule {
         schedule: ScheduleName::parse("nightly").unwrap(),
-        times: Recurrence::Cron {
+        recurrence: Recurrence::Cron {
             expression: "0 3 * * *".into(),
             time_zone: "Europe/Berlin".into(),
         },
@@ -231,7 +237,7 @@ fn bytes_of_what_version_4_keeps_are_those_of_its_version() {
     let mut state = State::default();
     let stamp = Stamp { clock: ClockMs(1), wall: WallMs(1_000_000) };
     let commands = vec![
-        Command::Switch(Version(4)),
+        Command::SwitchVersion(Version(4)),
         Command::Add(Add { jobs: vec![job("one")] }),
         operate(1, Action::ChangeJob(Box::new(changed))),
         operate(2, Action::SetSchedule(Box::new(schedule))),
@@ -269,11 +275,11 @@ fn bytes_of_access_tokens_are_those_of_version_5() {
         create.permission.queues.clear();
     }
     let commands = vec![
-        Command::Switch(Version(5)),
+        Command::SwitchVersion(Version(5)),
         operate(1, create("lasting", 1, None)),
         operate(2, create("passing", 2, Some(500))),
         operate(3, Action::CloseCluster { is_closed: true }),
-        operate(4, Action::NoteTokenUse { secret: SecretHash([1; 32]), is_exposed: true }),
+        operate(4, Action::RecordTokenUse { secret: SecretHash([1; 32]), is_exposed: true }),
         operate(5, revoked),
         operate(6, Action::RevokeToken(TokenName::parse("revoked").unwrap())),
     ];
@@ -308,7 +314,7 @@ fn bytes_of_the_audit_are_those_of_version_5() {
     let mut state = State::default();
     let stamp = Stamp { clock: ClockMs(1), wall: WallMs(1_000_000) };
     let audit = Action::Audit(vec![record(Some(403), None), record(Some(200), Some("{}"))]);
-    let commands = vec![Command::Switch(Version(5)), operate(1, audit)];
+    let commands = vec![Command::SwitchVersion(Version(5)), operate(1, audit)];
     for outcome in state.apply(Entry { stamp, commands }).outcomes {
         outcome.result.expect("every command of the history is in order");
     }
@@ -324,19 +330,19 @@ fn bytes_of_the_audit_are_those_of_version_5() {
 /// A tombstone with its queue, and a local job that a worker with a token for some queues holds.
 #[test]
 fn bytes_of_local_jobs_are_those_of_version_6() {
-    let reach = QueueRestriction(Arc::new(
-        ["mail", "queue*"].map(|it| QueuePattern::parse(it).unwrap()).into(),
+    let restriction = QueueRestriction(Arc::new(
+        ["mail", "queue*"].map(|text| QueuePattern::parse(text).unwrap()).into(),
     ));
     let Command::Claim(plain) = claim(1) else { panic!("it is a claim") };
     let local = NewJob { group: GroupName::parse("group").ok(), ..job("local") };
     let first = vec![
-        Command::Switch(Version(6)),
+        Command::SwitchVersion(Version(6)),
         Command::Add(Add { jobs: vec![job("buried")] }),
-        reach.limit(Command::Cancel(Cancel { job: id("buried") })),
+        restriction.limit(Command::Cancel(Cancel { job: id("buried") })),
     ];
     let second = vec![
-        reach.limit(Command::Add(Add { jobs: vec![local] })),
-        Command::Claim(Claim { worker: reach.worker(&plain.worker), ..plain }),
+        restriction.limit(Command::Add(Add { jobs: vec![local] })),
+        Command::Claim(Claim { worker: restriction.worker(&plain.worker), ..plain }),
     ];
     let mut state = State::with_limits(Limits { retention_ms: 100, ..Limits::default() });
     for (clock, commands) in [(1, first), (200, second)] {
@@ -378,17 +384,17 @@ fn bytes_of_merged_adds_and_share_limits_are_those_of_version_6() {
     let add = AddWithConditions {
         jobs: vec![job("held"), keyed("first"), NewJob { delay: Delay::For(9), ..keyed("merged") }],
         conditions: vec![Conditions { share: ShareName::parse("s").ok(), ..Conditions::default() }],
-        private: BTreeSet::new(),
+        private_queues: BTreeSet::new(),
     };
     let modes = vec![None, Some(OnDuplicate::Skip), Some(OnDuplicate::Replace)];
-    let holding = LeaseRef { job: id("held"), token: Token(6) };
+    let lease = LeaseRef { job: id("held"), token: Token(6) };
     let commands = vec![
-        Command::Switch(Version(6)),
+        Command::SwitchVersion(Version(6)),
         operate(1, Action::ConfigureQueue(Box::new(configure))),
         Command::AddUnique(Box::new(AddUnique { add, modes })),
         claim(1),
-        Command::PauseShare(PauseShare { holding, ms: 500 }),
-        Command::AddTo(Box::new(AddToExistingQueue {
+        Command::PauseShare(PauseShare { lease, ms: 500 }),
+        Command::AddToExistingQueue(Box::new(AddToExistingQueue {
             job: job("sent"),
             conditions: Conditions::default(),
             key: Some(7),
@@ -429,7 +435,7 @@ fn bytes_of_marks_holds_and_periods_are_those_of_version_7() {
             collides: true,
             marks_from: 0,
             resumes: true,
-            ..Profile::of(seed)
+            ..Profile::from_seed(seed)
         };
         let (mut generator, mut state) =
             (Generator::new(seed, profile), State::with_limits(profile.limits));
@@ -463,7 +469,7 @@ fn bytes_of_kept_delays_provisional_queues_and_messages_are_those_of_version_8()
     let delayed =
         |name| NewJob { delay: Delay::For(9), depends_on: vec![id("parent")], ..job(name) };
     let commands = vec![
-        Command::Switch(Version(8)),
+        Command::SwitchVersion(Version(8)),
         Command::Announce(state::Announcement {
             worker: "w".parse().unwrap(),
             concurrency: 8.try_into().ok(),
@@ -474,7 +480,7 @@ fn bytes_of_kept_delays_provisional_queues_and_messages_are_those_of_version_8()
         operate(2, Action::PurgeQueue(job("parent").queue)),
         operate(3, Action::RetryJob(id("parent"))),
         operate(4, Action::RetryJob(id("retried"))),
-        Command::Send(Box::new(state::SendMessage {
+        Command::SendMessage(Box::new(state::SendMessage {
             job: id("parent"),
             topic: "t".parse().unwrap(),
             value: "1".into(),
@@ -505,7 +511,7 @@ fn bytes_of_kept_delays_provisional_queues_and_messages_are_those_of_version_8()
 fn bytes_of_child_sets_are_those_of_version_8() {
     let jobs = vec![job("cancelled"), job("pending")];
     let commands = vec![
-        Command::Switch(Version(8)),
+        Command::SwitchVersion(Version(8)),
         Command::AddChildren(Box::new(state::AddChildren {
             parent: id("batch"),
             owner: state::SetOwner::Batch(job("batch").queue),
@@ -513,7 +519,11 @@ fn bytes_of_child_sets_are_those_of_version_8() {
             total: 3,
             digest: Some("digest".into()),
             offset: 0,
-            add: AddWithConditions { jobs, conditions: Vec::new(), private: BTreeSet::new() },
+            add: AddWithConditions {
+                jobs,
+                conditions: Vec::new(),
+                private_queues: BTreeSet::new(),
+            },
         })),
         Command::Cancel(Cancel { job: id("cancelled") }),
     ];
@@ -523,8 +533,9 @@ fn bytes_of_child_sets_are_those_of_version_8() {
         outcome.result.expect("every command of the history is in order");
     }
     let image = state.freeze();
-    let records =
-        image.records().filter(|it| matches!(it, Record::Family(..) | Record::ChildRow(..)));
+    let records = image
+        .records()
+        .filter(|record| matches!(record, Record::Family(..) | Record::ChildRow(..)));
     let encoded: Vec<_> = records.map(|record| options().serialize(&record).unwrap()).collect();
     assert_eq!(
         (encoded.len(), xxh3_64(&encoded.concat())),
@@ -544,16 +555,16 @@ fn bytes_of_rates_pauses_and_erased_jobs_are_those_of_version_10() {
     let add = AddWithConditions {
         jobs: vec![held, job("erased")],
         conditions: vec![shared],
-        private: BTreeSet::new(),
+        private_queues: BTreeSet::new(),
     };
-    let holding = LeaseRef { job: id("held"), token: Token(5) };
+    let lease = LeaseRef { job: id("held"), token: Token(5) };
     let commands = vec![
-        Command::Switch(Version(10)),
+        Command::SwitchVersion(Version(10)),
         operate(1, Action::ConfigureQueueWithPeriod(Box::new(configure), 60_000)),
-        Command::AddWith(add),
+        Command::AddWithConditions(add),
         Command::Cancel(Cancel { job: id("erased") }),
         claim(1),
-        Command::PauseQueue(PauseShare { holding, ms: 500 }),
+        Command::PauseQueue(PauseShare { lease, ms: 500 }),
         operate(2, Action::DiscardJob(id("erased"))),
     ];
 
@@ -580,7 +591,7 @@ fn made_of_a_history(version: u32, has_tokens: bool) -> (usize, u64) {
     let mut chains = Vec::new();
     let mut commands = 0;
     for seed in 0..40 {
-        let profile = Profile { version, has_tokens, ..Profile::of(seed) };
+        let profile = Profile { version, has_tokens, ..Profile::from_seed(seed) };
         let mut generator = Generator::new(seed, profile);
         let mut state = State::with_limits(profile.limits);
         for _ in 0..200 {

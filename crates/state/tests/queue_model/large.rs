@@ -17,8 +17,8 @@ use crate::{Pair, Step, commands::Profile, planted::Rule};
 /// Applies each command in an entry of its own, a second after the last.
 fn check(rule: Rule, commands: &[Command]) {
     let limits = Limits { retention_ms: 100, steps_max: 100_000, ..Limits::default() };
-    let switch = [Command::Switch(Version(state::VERSION))];
-    let mut pair = Pair::new(Profile { limits, ..Profile::of(0) });
+    let switch = [Command::SwitchVersion(Version(state::VERSION))];
+    let mut pair = Pair::new(Profile { limits, ..Profile::from_seed(0) });
     let mut planted = crate::model::Model::new(limits);
     planted.ignored = Some(rule);
     let mut is_noticed = false;
@@ -45,12 +45,12 @@ fn id(number: usize) -> JobId {
 
 fn jobs(count: usize, edit: impl Fn(usize, &mut NewJob, &mut Conditions)) -> AddWithConditions {
     let all = (0..count).map(|number| {
-        let mut it = (NewJob::plain(id(number)), Conditions::default());
-        edit(number, &mut it.0, &mut it.1);
-        it
+        let mut entry = (NewJob::plain(id(number)), Conditions::default());
+        edit(number, &mut entry.0, &mut entry.1);
+        entry
     });
     let (jobs, conditions) = all.unzip();
-    AddWithConditions { jobs, conditions, private: BTreeSet::new() }
+    AddWithConditions { jobs, conditions, private_queues: BTreeSet::new() }
 }
 
 fn claim(request: &str, max: u32) -> Command {
@@ -64,7 +64,7 @@ fn claim(request: &str, max: u32) -> Command {
         request_id: request.parse().unwrap(),
         labels: [].into(),
     };
-    Command::ClaimWith(Box::new(ClaimWithCapacity {
+    Command::ClaimWithCapacity(Box::new(ClaimWithCapacity {
         claim,
         capacity: [("cores".into(), Resource::Amount(1))].into(),
     }))
@@ -82,7 +82,13 @@ fn a_claim_ends_at_8_mib() {
     });
     check(
         Rule::ClaimBytes,
-        &[Command::AddWith(add), claim("a", 9), claim("b", 9), claim("c", 9), claim("d", 9)],
+        &[
+            Command::AddWithConditions(add),
+            claim("a", 9),
+            claim("b", 9),
+            claim("c", 9),
+            claim("d", 9),
+        ],
     );
 }
 
@@ -95,7 +101,7 @@ fn a_claim_ends_after_100_000_comparisons() {
             conditions.needs.insert("zone".into(), Need::Kind(number.to_string().into()));
         }
     });
-    check(Rule::ClaimComparisons, &[Command::AddWith(add), claim("a", 1_000)]);
+    check(Rule::ClaimComparisons, &[Command::AddWithConditions(add), claim("a", 1_000)]);
 }
 
 #[test]
@@ -109,7 +115,11 @@ fn a_replace_supersedes_at_most_8_started_and_8_unstarted_jobs() {
     let replace = AddUnique { add: keyed(21), modes: vec![Some(OnDuplicate::Replace); 21] };
     check(
         Rule::SupersedingIsBounded,
-        &[Command::AddWith(keyed(20)), claim("a", 10), Command::AddUnique(Box::new(replace))],
+        &[
+            Command::AddWithConditions(keyed(20)),
+            claim("a", 10),
+            Command::AddUnique(Box::new(replace)),
+        ],
     );
 }
 
@@ -127,20 +137,21 @@ fn a_bulk_retry_ends_after_10_000_skipped_dependencies() {
         limit: 10,
     });
     let retry = Command::Operate(Operation { request_id: "retry".parse().unwrap(), action });
-    check(Rule::SkippingIsBounded, &[Command::AddWith(add), claim("a", 1), retry]);
+    check(Rule::SkippingIsBounded, &[Command::AddWithConditions(add), claim("a", 1), retry]);
 }
 
 // The later releases reach the first 16 attempts only after some failures have been forgotten.
 #[test]
 fn a_full_history_forgets_old_releases_first() {
-    let mut commands = vec![Command::AddWith(jobs(1, |_, job, _| job.max_attempts = Some(100)))];
+    let mut commands =
+        vec![Command::AddWithConditions(jobs(1, |_, job, _| job.max_attempts = Some(100)))];
     for attempt in 1..60 {
-        let holding = LeaseRef { job: id(0), token: Token(2 * attempt) };
+        let lease = LeaseRef { job: id(0), token: Token(2 * attempt) };
         commands.push(claim(&attempt.to_string(), 1));
         commands.push(if [3, 9, 22, 23, 40].contains(&attempt) {
-            Command::Release(Release { holding, delay_ms: 0 })
+            Command::Release(Release { lease, delay_ms: 0 })
         } else {
-            Command::Fail(Fail { holding, error: None, retry: Retry::After(0) })
+            Command::Fail(Fail { lease, error: None, retry: Retry::After(0) })
         });
     }
     check(Rule::ReleasesAreForgottenFirst, &commands);
@@ -164,6 +175,13 @@ fn a_later_period_gets_no_refund() {
         ReleaseWithDetails::undelivered(LeaseRef { job: id(0), token: Token(4) }, 0).command();
     check(
         Rule::OnlyChargedPeriodsAreRefunded,
-        &[limit, Command::AddWith(add), claim("a", 1), claim("b", 1), claim("c", 1), release],
+        &[
+            limit,
+            Command::AddWithConditions(add),
+            claim("a", 1),
+            claim("b", 1),
+            claim("c", 1),
+            release,
+        ],
     );
 }

@@ -66,7 +66,7 @@ pub(crate) struct Stored(BTreeMap<Rev, Bytes>);
 
 impl Stored {
     /// The bytes of a payload, if they are what the state expects.
-    pub(crate) fn of(&self, payload: &StoredPayload) -> Result<&Bytes, String> {
+    pub(crate) fn get(&self, payload: &StoredPayload) -> Result<&Bytes, String> {
         let bytes = self.0.get(&payload.rev).filter(|bytes| payload.is_of(bytes));
         bytes.ok_or_else(|| format!("the state never handed over {payload:?}"))
     }
@@ -127,7 +127,7 @@ fn run_seeds(seeds: Range<u64>, version: u32, shortens: bool) -> (usize, Tally) 
 fn run_each(seeds: impl Iterator<Item = u64>, version: u32, shortens: bool) -> (usize, Tally) {
     let (mut commands, mut tally) = (0, Tally::new());
     for seed in seeds {
-        let profile = Profile { version, has_tokens: version >= 5, ..Profile::of(seed) };
+        let profile = Profile { version, has_tokens: version >= 5, ..Profile::from_seed(seed) };
         let mut steps: Vec<Step> = Vec::new();
         let run = || generate_and_run(seed, profile, &mut steps, &mut tally);
         let outcome = catch_unwind(AssertUnwindSafe(run));
@@ -188,8 +188,8 @@ fn shrink(profile: Profile, mut steps: Vec<Step>) -> Vec<Step> {
     let switches = |steps: &[Step]| {
         steps
             .iter()
-            .flat_map(|it| &it.entry.commands)
-            .filter(|it| matches!(it, Command::Switch(_)))
+            .flat_map(|step| &step.entry.commands)
+            .filter(|command| matches!(command, Command::SwitchVersion(_)))
             .count()
     };
     let all = switches(&steps);
@@ -259,7 +259,7 @@ impl Pair {
         if step.counts {
             comparison::count_the_views(&self.state)?;
             let image = self.state.freeze();
-            image.stored_payloads().try_for_each(|payload| self.stored.of(&payload).map(drop))?;
+            image.stored_payloads().try_for_each(|payload| self.stored.get(&payload).map(drop))?;
         }
         if let Some(twin) = &mut self.twin {
             twin.apply(step.entry.clone());
@@ -277,7 +277,7 @@ impl Pair {
             let nothing = Capacity::new();
             let (claim, capacity) = match command {
                 Command::Claim(claim) => (claim, &nothing),
-                Command::ClaimWith(with) => (&with.claim, &with.capacity),
+                Command::ClaimWithCapacity(with) => (&with.claim, &with.capacity),
                 _ => continue,
             };
             let would_grant = (claim, self.state.would_grant_to(claim, capacity));
@@ -334,12 +334,12 @@ fn rules_agree_with_the_model_on_one_seed_per_version() {
 #[ignore = "slow"]
 fn rules_agree_with_the_model_on_a_sample_of_seeds() {
     assert_eq!(VERSIONS.last(), Some(&state::VERSION));
-    let asked = std::env::var(SEEDS_VARIABLE).ok();
-    let asked: Option<u64> = asked.map(|text| text.parse().expect("a number of seeds"));
+    let requested = std::env::var(SEEDS_VARIABLE).ok();
+    let requested: Option<u64> = requested.map(|text| text.parse().expect("a number of seeds"));
     for version in VERSIONS {
         let Range { start, end } = seeds_of(version);
-        let count = asked.unwrap_or((end - start) / 20);
-        run_seeds(start..start + count, version, asked.is_none());
+        let count = requested.unwrap_or((end - start) / 20);
+        run_seeds(start..start + count, version, requested.is_none());
     }
 }
 

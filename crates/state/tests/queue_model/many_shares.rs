@@ -26,10 +26,10 @@ fn command(number: u64, random: &mut StdRng) -> Command {
                 share: format!("share-{nth}").parse().ok(),
                 ..Conditions::default()
             };
-            Command::AddWith(AddWithConditions {
+            Command::AddWithConditions(AddWithConditions {
                 jobs: (0..SHARES).map(job).collect(),
                 conditions: (0..SHARES).map(conditions).collect(),
-                private: BTreeSet::new(),
+                private_queues: BTreeSet::new(),
             })
         }
         1 | 2 => {
@@ -58,13 +58,13 @@ fn command(number: u64, random: &mut StdRng) -> Command {
 /// Returns the cases that the run has met.
 fn run(version: u32, seed: u64, ignored: Option<Rule>) -> Result<Vec<&'static str>, String> {
     let limits = Limits { steps_max: 2, ..Limits::default() };
-    let mut pair = Pair::new(Profile { limits, has_twin: true, ..Profile::of(seed) });
+    let mut pair = Pair::new(Profile { limits, has_twin: true, ..Profile::from_seed(seed) });
     pair.model.ignored = ignored;
     let mut random = StdRng::seed_from_u64(seed);
 
     for number in 0..70 {
         let command = match number {
-            0 => Command::Switch(Version(version)),
+            0 => Command::SwitchVersion(Version(version)),
             _ => command(number, &mut random),
         };
         let stamp = Stamp { clock: ClockMs(1_000 + 20 * number), wall: WallMs(1_000_000) };

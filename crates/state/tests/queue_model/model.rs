@@ -142,7 +142,7 @@ pub(crate) struct Model {
     /// As if there were no such rule.
     pub(crate) ignored: Option<Rule>,
     /// The patterns of the caller's queues, during a command of a token for some queues.
-    reach: Option<Vec<String>>,
+    restriction: Option<Vec<String>>,
     /// The same during an operation, whose effects see the jobs of all queues.
     operator_reach: Option<Vec<String>>,
     changes: Vec<Change>,
@@ -304,8 +304,8 @@ fn leased(state: JobState) -> bool {
 }
 
 impl End {
-    fn plain(how: AttemptEnd, at: u64) -> Self {
-        Self { how, at, error: None, run_at: None, then: Vec::new() }
+    fn plain(end: AttemptEnd, at: u64) -> Self {
+        Self { how: end, at, error: None, run_at: None, then: Vec::new() }
     }
 }
 
@@ -315,7 +315,7 @@ impl Job {
         (self.progress, self.result, self.doomed, self.waiting) = (None, None, None, None);
         let last = self.last_token();
         self.saved.retain_mut(|item| match item {
-            saved::Item::Error(it) if it.reruns(last) => it.forget(kept),
+            saved::Item::Error(error_item) if error_item.reruns(last) => error_item.forget(kept),
             _ => true,
         });
     }
@@ -379,7 +379,7 @@ impl Model {
             made_up: 0,
             encounters: BTreeMap::new(),
             ignored: None,
-            reach: None,
+            restriction: None,
             operator_reach: None,
             changes: Vec::new(),
             line: shares::Line::default(),
@@ -396,12 +396,12 @@ impl Model {
         self.take_steps(&mut steps, Self::one_thing_due);
         let mut outcomes = Vec::new();
         for command in &entry.commands {
-            self.note_purged_jobs_met_by(command);
+            self.record_purged_jobs_met_by(command);
             let result = self.command(command);
             outcomes.push(Outcome { rev: Rev(self.rev), result });
             self.take_steps(&mut steps, Self::one_thing_begun);
         }
-        self.note_sessions_left_over();
+        self.record_sessions_left_over();
         let let_go = std::mem::take(&mut self.let_go).into_iter();
         self.changes.extend(let_go.map(|worker| Change::Freed { worker }));
         ApplyResult { outcomes, changes: self.changes.clone(), ..ApplyResult::default() }
@@ -443,7 +443,7 @@ impl Model {
 
     /// Whether a blocked job waits for this one.
     fn is_awaited(&self, id: &JobId) -> bool {
-        self.jobs.iter().any(|it| it.phase == JobState::Blocked && it.unmet.contains(id))
+        self.jobs.iter().any(|job| job.phase == JobState::Blocked && job.unmet.contains(id))
     }
 
     fn ignores(&self, rule: Rule) -> bool {
@@ -453,28 +453,32 @@ impl Model {
     fn command(&mut self, command: &Command) -> Result<CommandReply, Rejection> {
         match command {
             Command::Add(Add { jobs }) => self.add(jobs, &[], &[], &BTreeSet::new()),
-            Command::AddWith(add) => self.add(&add.jobs, &add.conditions, &[], &add.private),
-            Command::AddUnique(it) => {
-                self.add(&it.add.jobs, &it.add.conditions, &it.modes, &it.add.private)
+            Command::AddWithConditions(add) => {
+                self.add(&add.jobs, &add.conditions, &[], &add.private_queues)
+            }
+            Command::AddUnique(add) => {
+                self.add(&add.add.jobs, &add.add.conditions, &add.modes, &add.add.private_queues)
             }
             Command::Claim(claim) => self.claim(claim, &Capacity::new()),
-            Command::ClaimWith(with) => self.claim(&with.claim, &with.capacity),
-            Command::Start(holding) => self.start(holding),
+            Command::ClaimWithCapacity(with) => self.claim(&with.claim, &with.capacity),
+            Command::Start(lease) => self.start(lease),
             Command::Heartbeat(heartbeat) => Ok(self.heartbeat(heartbeat)),
             Command::Complete(complete) => self.complete(complete, &[], &[]),
-            Command::CompleteWith(with) => self.complete(&with.complete, &with.conditions, &[]),
-            Command::CompleteUnique(it) => {
-                self.complete(&it.with.complete, &it.with.conditions, &it.modes)
+            Command::CompleteWithConditions(with) => {
+                self.complete(&with.complete, &with.conditions, &[])
+            }
+            Command::CompleteUnique(complete) => {
+                self.complete(&complete.with.complete, &complete.with.conditions, &complete.modes)
             }
             Command::PauseShare(pause) => self.pause_share_of_job(pause),
             Command::PauseQueue(pause) => self.pause_queue_of_job(pause),
-            Command::AddTo(add) => self.add_to(add),
+            Command::AddToExistingQueue(add) => self.add_to(add),
             Command::SetLease(set) => self.set_lease(set),
-            Command::CancelLate(cancel) => self.cancel_late(cancel),
+            Command::CancelByToken(cancel) => self.cancel_late(cancel),
             Command::Fail(fail) => self.fail(fail),
             Command::Release(release) => self.release(release, None, false),
-            Command::ReleaseWith(it) => {
-                self.release(&it.release, it.reason.clone(), it.is_unstarted)
+            Command::ReleaseWithDetails(release) => {
+                self.release(&release.release, release.reason.clone(), release.is_unstarted)
             }
             Command::SetShortage(is_short) => {
                 self.is_short = *is_short;
@@ -484,8 +488,8 @@ impl Model {
             Command::Operate(operation) => self.operate(operation, None),
             Command::OperateIf(operation, expected) => self.operate(operation, Some(*expected)),
             Command::WorkerDown(down) => self.worker_down(down),
-            Command::Switch(state::Version(version)) => {
-                let once =
+            Command::SwitchVersion(state::Version(version)) => {
+                let effect =
                     if *version > self.version { CallEffect::First } else { CallEffect::Duplicate };
                 if self.version < 7 && *version >= 7 {
                     self.convert_periods();
@@ -497,21 +501,21 @@ impl Model {
                     self.convert_seconds();
                     self.wake_jobs_with_messages();
                 }
-                Ok(CommandReply::Switched(once))
+                Ok(CommandReply::Switched(effect))
             }
-            Command::TakeOver(taken) => Ok(self.take_over(taken.term, taken.lost_ms)),
-            Command::Fire(fire) => self.fire(fire),
-            Command::MakeRoom(room) => Ok(self.evict_finished(*room)),
+            Command::BeginTerm(taken) => Ok(self.take_over(taken.term, taken.lost_ms)),
+            Command::FireSchedule(fire) => self.fire(fire),
+            Command::EvictFinishedJobs(eviction) => Ok(self.evict_finished(*eviction)),
             Command::Save(save) => self.save(save),
             Command::Wait(wait) => self.wait(wait, None),
-            Command::WaitWith(it) => self.wait(&it.wait, Some(it)),
+            Command::WorkflowWait(wait) => self.wait(&wait.wait, Some(wait)),
             Command::Signal(signal) => self.signal(signal, None),
-            Command::SignalWith { signal, digest } => self.signal(signal, Some(*digest)),
-            Command::Send(message) => self.send(message),
+            Command::SignalWithDigest { signal, digest } => self.signal(signal, Some(*digest)),
+            Command::SendMessage(message) => self.send(message),
             Command::Restart(restart) => self.restart(restart),
-            Command::MarkAttempt(holding, mark) => self.mark_attempt(holding, mark),
+            Command::MarkAttempt(lease, mark) => self.mark_attempt(lease, mark),
             Command::Announce(announcement) => Ok(self.announce(announcement)),
-            Command::Within(within) => self.within(within),
+            Command::Restricted(within) => self.within(within),
             Command::AddChildren(page) => self.add_page(page),
             Command::EvictRows(set) => Ok(self.evict_rows(*set)),
             Command::Proceed(proceed) => self.proceed(proceed),
@@ -562,7 +566,7 @@ impl Model {
         if self.jobs[at].phase.is_terminal() && !before.is_terminal() {
             self.keep_delay(at, before, was_purged);
             self.end_stop(at, "stop ends with its job");
-            self.note_cancelled_parent(at);
+            self.record_cancelled_parent(at);
         }
         let job = &self.jobs[at];
         if job.phase.is_terminal() {
@@ -578,7 +582,7 @@ impl Model {
             self.say_ready(other);
         }
         if before == JobState::Blocked {
-            self.note_if_held_back(at, "dependency met in a closed share");
+            self.record_if_held_back(at, "dependency met in a closed share");
         }
         if leased(before) && !leased(self.jobs[at].phase) {
             self.free_place_of(at, was_purged);
@@ -590,7 +594,7 @@ impl Model {
         }
         if had_capacity && !leased(self.jobs[at].phase) {
             let worker = self.jobs[at].attempts.last().unwrap().claim.worker.clone();
-            self.note_free(&worker);
+            self.record_free(&worker);
             self.changes.push(Change::Freed { worker });
         }
         self.review_reservations();

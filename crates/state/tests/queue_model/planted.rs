@@ -813,7 +813,7 @@ fn is_noticed(seed: u64, rule: Rule) -> bool {
         has_costs: RULES_OF_COSTS.contains(&rule),
         collides: RULES_OF_COLLISIONS.contains(&rule) || resumes && !seed.is_multiple_of(3),
         marks_from: if gives_up { 80 } else { 0 },
-        ..Profile::of(seed)
+        ..Profile::from_seed(seed)
     };
     let run = |ignored| {
         let mut generator = Generator::new(seed, profile);

@@ -15,7 +15,7 @@ const SEEDS: u64 = 12;
 
 /// Returns the cases that the run has met.
 fn run(seed: u64, ignored: Option<Rule>) -> Result<BTreeSet<&'static str>, String> {
-    let profile = Profile { version: state::VERSION, has_tokens: true, ..Profile::of(seed) };
+    let profile = Profile { version: state::VERSION, has_tokens: true, ..Profile::from_seed(seed) };
     let mut generator = Generator::new(seed, profile);
     let mut pair = Pair::new(profile);
     pair.model.ignored = ignored;
@@ -44,7 +44,7 @@ fn run(seed: u64, ignored: Option<Rule>) -> Result<BTreeSet<&'static str>, Strin
 
 fn read(pair: &mut Pair, record: &RecordName) -> Precondition {
     let Some(version) = pair.state.version_of(record) else { return Precondition::Absent };
-    pair.model.note_version(record, version);
+    pair.model.record_version(record, version);
     Precondition::Has(version)
 }
 

@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::PARTS_MAX;
 use crate::{
     AddBatchRequest, AddChildrenRequest, AddRequest, AndClaim, AnnounceRequest, ApiError,
-    BulkAmong, CancelRequest, ChangeRequest, ClaimKind, ClaimRequest, CloseRequest, Code,
+    BulkSelection, CancelRequest, ChangeRequest, ClaimKind, ClaimRequest, CloseRequest, Code,
     CompleteBatchRequest, CompleteRequest, ConfigChange, CreateTokenRequest, DiscardRequest,
     FailRequest, HeartbeatRequest, OperationRequest, PauseQueueRequest, ProceedRequest,
     ReleaseRequest, RestartRequest, ResumeQueueRequest, RetryRequest, SaveRequest, SendRequest,
@@ -47,7 +47,7 @@ fn parse(path: &str, schema: &str, body: &[u8]) -> Result<(), ApiError> {
         "AddRequest" => AddRequest::parse(body).map(drop),
         "AddVoterRequest" => VoterRequest::parse(body, TakesAddress::Required).map(drop),
         "AnnounceRequest" => AnnounceRequest::parse(body).map(drop),
-        "BulkRequest" => BulkAmong::parse(body).map(drop),
+        "BulkRequest" => BulkSelection::parse(body).map(drop),
         "CancelRequest" => CancelRequest::parse(body).map(drop),
         "ChangeRequest" => ChangeRequest::parse(body).map(drop),
         "ClaimRequest" => ClaimRequest::parse(ClaimKind::Batch, body, None).map(drop),

@@ -29,14 +29,14 @@ pub(crate) enum BatchItem<'body> {
 }
 
 impl<'body> Batch<'body> {
-    pub(crate) fn of_body(body: &'body [u8]) -> Result<Self, ApiError> {
+    pub(crate) fn from_body(body: &'body [u8]) -> Result<Self, ApiError> {
         let text = checked_text(body)?;
         // One pass can't tell an invalid item, which leaves the others valid, from an invalid body.
         serde_json::from_str(text).or_else(|_| Self::item_by_item(text))
     }
 
     fn item_by_item(text: &'body str) -> Result<Self, ApiError> {
-        let mut fields = Fields::of_text(text)?;
+        let mut fields = Fields::from_text(text)?;
         let items = fields.items(ITEMS)?;
         let items = items.map(|items| items.into_iter().map(BatchItem::Raw).collect());
         Ok(Self { items, fields })
@@ -47,7 +47,7 @@ impl<'body> BatchItem<'body> {
     pub(crate) fn into_fields(self) -> Result<Fields<'body>, ApiError> {
         match self {
             Self::Object(fields) => Ok(fields),
-            Self::Raw(raw) => Fields::of_raw(raw),
+            Self::Raw(raw) => Fields::from_raw(raw),
         }
     }
 }

@@ -1,7 +1,7 @@
 use super::*;
 
 fn refusal(body: &[u8]) -> ApiError {
-    Fields::of_body(body).unwrap_err()
+    Fields::from_body(body).unwrap_err()
 }
 
 #[test]
@@ -39,13 +39,14 @@ fn deep_json_is_refused_without_recursion() {
     };
     assert_eq!(refusal(&deep(20_000)).code, Code::InvalidJson);
     assert_eq!(refusal(&deep(JSON_DEPTH_MAX)).code, Code::InvalidJson);
-    assert!(Fields::of_body(&deep(JSON_DEPTH_MAX - 1)).is_ok());
-    assert!(Fields::of_body(br#"{"payload":"[[[[\"[[["}"#).is_ok());
+    assert!(Fields::from_body(&deep(JSON_DEPTH_MAX - 1)).is_ok());
+    assert!(Fields::from_body(br#"{"payload":"[[[[\"[[["}"#).is_ok());
 }
 
 #[test]
 fn integers_and_durations_say_their_range() {
-    let mut fields = Fields::of_body(br#"{"a":101,"b":"1h 5m","c":1.5,"d":"soon","e":7}"#).unwrap();
+    let mut fields =
+        Fields::from_body(br#"{"a":101,"b":"1h 5m","c":1.5,"d":"soon","e":7}"#).unwrap();
     let error = fields.integer("a", 0..=100).unwrap_err();
     assert_eq!(error.error, "`a` must be an integer from 0 to 100.");
     assert_eq!(fields.duration_ms("b", 0..=u64::MAX).unwrap(), Some(3_900_000));
@@ -57,15 +58,15 @@ fn integers_and_durations_say_their_range() {
 
 #[test]
 fn what_was_not_taken_is_kept_as_it_came() {
-    let mut fields = Fields::of_body(br#"{"z": 1.50, "queue":"q", "a\n":[ 1 ]}"#).unwrap();
+    let mut fields = Fields::from_body(br#"{"z": 1.50, "queue":"q", "a\n":[ 1 ]}"#).unwrap();
     assert!(fields.raw("queue").is_some());
     assert_eq!(fields.into_rest(), r#"{"z":1.50,"a\n":[ 1 ]}"#);
 }
 
 #[test]
 fn a_byte_order_mark_is_passed_over_and_utf_16_named() {
-    assert!(Fields::of_body(b"\xef\xbb\xbf{\"a\":1}\r\n").unwrap().has("a"));
-    assert!(!Fields::of_optional_body(b"\xef\xbb\xbf").unwrap().has("a"));
+    assert!(Fields::from_body(b"\xef\xbb\xbf{\"a\":1}\r\n").unwrap().has("a"));
+    assert!(!Fields::from_optional_body(b"\xef\xbb\xbf").unwrap().has("a"));
     assert_eq!(refusal(b"\xef\xbb\xbf").error, "The body is empty; send a JSON object.");
     for body in [&b"\xff\xfe{\0}\0"[..], b"\xfe\xff\0{\0}", b"{\0}\0", b"\0{\0}"] {
         assert_eq!(refusal(body).error, "The body is UTF-16; send it as UTF-8.");
@@ -76,7 +77,7 @@ fn a_byte_order_mark_is_passed_over_and_utf_16_named() {
 #[test]
 fn a_whole_number_may_have_a_point() {
     let mut fields =
-        Fields::of_body(br#"{"a":4712.0,"b":4.712e3,"c":-1.0,"d":"5","e":1e300}"#).unwrap();
+        Fields::from_body(br#"{"a":4712.0,"b":4.712e3,"c":-1.0,"d":"5","e":1e300}"#).unwrap();
     assert_eq!(fields.integer("a", 0..=9999).unwrap(), Some(4712));
     assert_eq!(fields.duration_ms("b", 0..=9999).unwrap(), Some(4712));
     for name in ["c", "d", "e"] {
@@ -97,7 +98,7 @@ fn brackets_in_long_strings_are_no_nesting() {
 fn a_duplicate_is_found_among_few_fields_and_among_many() {
     for count in 1..30 {
         let fields: Vec<_> = (0..count).map(|index| format!(r#""f{index}":1"#)).collect();
-        assert!(Fields::of_body(format!("{{{}}}", fields.join(",")).as_bytes()).is_ok());
+        assert!(Fields::from_body(format!("{{{}}}", fields.join(",")).as_bytes()).is_ok());
 
         let twice = format!(r#"{{{},"f0":2}}"#, fields.join(","));
         assert_eq!(refusal(twice.as_bytes()).details["field"], "f0");
@@ -106,7 +107,8 @@ fn a_duplicate_is_found_among_few_fields_and_among_many() {
 
 #[test]
 fn a_name_may_have_escapes() {
-    let mut fields = Fields::of_body(br#"{"a":"x\u0079","b":"xy","c":["x\u0079"],"d":7}"#).unwrap();
+    let mut fields =
+        Fields::from_body(br#"{"a":"x\u0079","b":"xy","c":["x\u0079"],"d":7}"#).unwrap();
     let expected = RequestId::parse("xy").unwrap();
     assert_eq!(fields.name("a", RequestId::parse).unwrap().as_ref(), Some(&expected));
     assert_eq!(fields.name("b", RequestId::parse).unwrap().as_ref(), Some(&expected));
@@ -117,7 +119,7 @@ fn a_name_may_have_escapes() {
 #[test]
 fn a_batch_has_items_once_and_an_invalid_item_leaves_the_others_valid() {
     let validity = |body: &[u8]| {
-        let items = Batch::of_body(body)?.items.unwrap().into_iter();
+        let items = Batch::from_body(body)?.items.unwrap().into_iter();
         Ok::<Vec<_>, ApiError>(items.map(|item| item.into_fields().is_ok()).collect())
     };
     assert_eq!(validity(br#"{"items":[{},{"a":1}]}"#).unwrap(), [true, true]);

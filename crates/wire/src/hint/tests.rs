@@ -185,7 +185,7 @@ fn times_that_are_not_what_they_look_like_get_a_hint() {
         "0 0 */2 * +mon",
         "@daily",
     ] {
-        assert_eq!(of_cron(expression), None, "{expression}");
+        assert_eq!(for_cron(expression), None, "{expression}");
     }
     for (expression, hint) in [
         ("*/90 * * * *", "`*/90` in the field `minute` means only 0, not every 90"),
@@ -195,7 +195,7 @@ fn times_that_are_not_what_they_look_like_get_a_hint() {
         ("0 0 */2 * mon", "`*/2` in the field `day` or `mon` in the field `weekday` is enough"),
         ("0 30 3 * * *", "`cron` has six fields"),
     ] {
-        let given = of_cron(expression).expect(expression);
+        let given = for_cron(expression).expect(expression);
         assert!(given.starts_with(hint), "{given}");
     }
 }
@@ -209,6 +209,6 @@ fn an_error_translates_the_names_of_other_queues() {
 
 #[test]
 fn a_time_zone_without_daylight_saving_suggests_its_region() {
-    assert!(of_time_zone("EST").unwrap().contains("`America/New_York`"));
-    assert_eq!(of_time_zone("America/New_York"), None);
+    assert!(for_time_zone("EST").unwrap().contains("`America/New_York`"));
+    assert_eq!(for_time_zone("America/New_York"), None);
 }

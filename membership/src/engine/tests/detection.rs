@@ -53,7 +53,7 @@ impl Trial {
         );
         let mut detected = DetectionTimes { first_ms: vec![], all_ms: vec![], false_downs: 0 };
         for seed in self.seeds.clone() {
-            let mut world = SimulatedCluster::of(self.members, self.profile, seed);
+            let mut world = SimulatedCluster::build(self.members, self.profile, seed);
             world.loss_percent = self.loss_percent;
             // All members' timers start together. This lets the death come at any moment between their
             // ticks.
@@ -95,7 +95,7 @@ impl Trial {
 // count a dead member.
 #[test]
 fn a_living_member_that_is_held_down_is_counted_before_and_after_a_death() {
-    let mut world = SimulatedCluster::of(5, TimingProfile::Lan, 1);
+    let mut world = SimulatedCluster::build(5, TimingProfile::Lan, 1);
     world.run_ms(1_000);
     let died_ms = world.now_us / 1000;
     world.kill(0);
@@ -198,7 +198,7 @@ fn the_local_profile_is_twice_as_fast_and_the_wide_one_takes_seconds() {
 fn sixty_percent_loss_holds_nobody_down_and_ninety_ends_well() {
     let mut downs = 0;
     for seed in 0..5 {
-        let mut world = SimulatedCluster::of(20, TimingProfile::Lan, seed);
+        let mut world = SimulatedCluster::build(20, TimingProfile::Lan, seed);
         world.loss_percent = 60;
         world.run_ms(20_000);
         assert_eq!(world.downs(), 0);
@@ -216,7 +216,7 @@ fn sixty_percent_loss_holds_nobody_down_and_ninety_ends_well() {
 #[ignore = "slow"]
 fn twenty_members_live_through_ten_lossy_minutes() {
     for (loss_percent, minutes) in [(5, 2), (30, 6), (60, 2)] {
-        let mut world = SimulatedCluster::of(20, TimingProfile::Lan, 7);
+        let mut world = SimulatedCluster::build(20, TimingProfile::Lan, 7);
         world.loss_percent = loss_percent;
         world.run_ms(minutes * 60_000);
         assert_eq!(world.downs(), 0, "{loss_percent} % loss");
@@ -230,7 +230,7 @@ fn twenty_members_live_through_ten_lossy_minutes() {
 #[test]
 #[ignore = "slow"]
 fn a_quiet_cluster_is_quiet() {
-    let mut world = SimulatedCluster::of(50, TimingProfile::Lan, 1);
+    let mut world = SimulatedCluster::build(50, TimingProfile::Lan, 1);
     world.run_ms(5_000);
     let before = world.sent;
     world.run_ms(10_000);
@@ -274,7 +274,7 @@ fn curve() {
 #[ignore = "slow"]
 fn far_members_get_more_time() {
     for (seed, round_trip_ms) in (0..30).zip([30, 80, 160].into_iter().cycle()) {
-        let mut world = SimulatedCluster::of(5, TimingProfile::Lan, seed);
+        let mut world = SimulatedCluster::build(5, TimingProfile::Lan, seed);
         world.nodes[3..].iter_mut().for_each(|node| node.away_us = 500 * round_trip_ms);
         let suspicions =
             |world: &SimulatedCluster| world.count(|event| matches!(event, Event::Suspect(_)));

@@ -92,7 +92,7 @@ fn recorded(world: &mut SimulatedCluster) -> Vec<Vec<u8>> {
             super::super::message(&from, &world.identity(0), foca::Message::Broadcast)
         };
         let mut datagram = Vec::new();
-        world.turn(1, |engine, now| datagram = engine.envelope.close(&gossip, now.wall_ms));
+        world.turn(1, |engine, now| datagram = engine.sealer.close(&gossip, now.wall_ms));
         recorded.push(datagram.clone());
         world.turn(0, |engine, now| engine.on_datagram(&mut datagram, now));
     }
@@ -137,7 +137,7 @@ fn replays_are_dropped(last_pause_ms: u64) {
 fn a_member_that_keeps_the_old_key_has_nobody_declared_down() {
     let both = Keyring::new(vec![[2; 32], [1; 32]]);
     for seed in 0..50 {
-        let mut world = SimulatedCluster::of(6, TimingProfile::Lan, seed);
+        let mut world = SimulatedCluster::build(6, TimingProfile::Lan, seed);
         let rekey = |world: &mut SimulatedCluster, index, keyring: &Keyring| {
             world.turn(index, |engine, _| engine.rekey("main", keyring));
         };
@@ -150,7 +150,7 @@ fn a_member_that_keeps_the_old_key_has_nobody_declared_down() {
             world.run_ms(2_000 + 7 * seed);
         }
         assert_eq!(world.state(0, 5), Some(MemberState::Down), "seed {seed}");
-        let is_false = |(_, event): &&(u64, Event)| matches!(event, Event::Down(it) if it.identity.name() != "n5");
+        let is_false = |(_, event): &&(u64, Event)| matches!(event, Event::Down(member) if member.identity.name() != "n5");
         let mut events = world.nodes[..5].iter().flat_map(|node| &node.events);
         assert_eq!(events.find(is_false), None, "seed {seed}");
     }

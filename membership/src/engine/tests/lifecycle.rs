@@ -34,7 +34,7 @@ fn seen(world: &SimulatedCluster, viewer: usize, name: &str) -> Vec<&'static str
 // Most of 20 members don't probe the dead member before it is declared down.
 #[test]
 fn members_learn_of_a_suspicion_before_the_verdict() {
-    let mut world = SimulatedCluster::of(20, TimingProfile::Lan, 1);
+    let mut world = SimulatedCluster::build(20, TimingProfile::Lan, 1);
     world.run_ms(1_000);
     world.kill(19);
     world.run_until(3_000, |world| is_down_to_all(world, 19));
@@ -51,7 +51,7 @@ fn members_learn_of_a_suspicion_before_the_verdict() {
 #[test]
 fn a_restarted_member_is_a_later_life_whether_or_not_its_death_was_seen() {
     for down_ms in [0, 5_000] {
-        let mut world = SimulatedCluster::of(5, TimingProfile::Lan, 1);
+        let mut world = SimulatedCluster::build(5, TimingProfile::Lan, 1);
         world.run_ms(1_000);
         let earlier = world.identity(4);
         world.kill(4);
@@ -61,9 +61,9 @@ fn a_restarted_member_is_a_later_life_whether_or_not_its_death_was_seen() {
         world.run_until(2_000, SimulatedCluster::is_whole);
         for viewer in 0..4 {
             let events = seen(&world, viewer, "n4");
-            let wanted: &[_] = if down_ms == 0 { &["rejoined"] } else { &["down", "rejoined"] };
+            let expected: &[_] = if down_ms == 0 { &["rejoined"] } else { &["down", "rejoined"] };
             let rest: Vec<_> = events.into_iter().filter(|event| *event != "suspect").collect();
-            assert_eq!(rest, wanted);
+            assert_eq!(rest, expected);
             assert!(world.sees(viewer, 4).unwrap().identity.incarnation() > earlier.incarnation());
         }
         world.run_ms(10_000);
@@ -75,7 +75,7 @@ fn a_restarted_member_is_a_later_life_whether_or_not_its_death_was_seen() {
 #[test]
 fn a_member_whose_clock_was_set_back_is_back_within_seconds() {
     for hours in [1, 24 * 365] {
-        let mut world = SimulatedCluster::of(5, TimingProfile::Lan, 1);
+        let mut world = SimulatedCluster::build(5, TimingProfile::Lan, 1);
         world.run_ms(1_000);
         world.kill(4);
         world.nodes[4].skew_ms = -3_600_000 * hours;
@@ -90,7 +90,7 @@ fn a_member_whose_clock_was_set_back_is_back_within_seconds() {
 // current address change nothing.
 #[test]
 fn a_member_goes_on_where_its_name_leads() {
-    let mut world = SimulatedCluster::of(5, TimingProfile::Lan, 1);
+    let mut world = SimulatedCluster::build(5, TimingProfile::Lan, 1);
     world.run_ms(1_000);
     let (before, now_at) = (world.nodes[4].address, "10.0.9.9:8771".parse().unwrap());
     for names in [vec![], vec![now_at, before], vec!["[fd00::1]:8771".parse().unwrap()]] {
@@ -109,7 +109,7 @@ fn a_member_goes_on_where_its_name_leads() {
 #[test]
 fn a_member_that_hangs_for_a_moment_is_suspected_at_most() {
     for seed in 0..20 {
-        let mut world = SimulatedCluster::of(5, TimingProfile::Lan, seed);
+        let mut world = SimulatedCluster::build(5, TimingProfile::Lan, seed);
         world.run_ms(1_000);
         world.pause(4);
         world.run_ms(250);
@@ -127,7 +127,7 @@ fn a_member_that_hangs_for_a_moment_is_suspected_at_most() {
 #[test]
 fn a_member_that_hung_for_seconds_is_back_and_holds_nobody_down() {
     for seed in 0..20 {
-        let mut world = SimulatedCluster::of(5, TimingProfile::Lan, seed);
+        let mut world = SimulatedCluster::build(5, TimingProfile::Lan, seed);
         world.run_ms(1_000);
         world.pause(4);
         world.run_until(3_000, |world| is_down_to_all(world, 4));
@@ -146,7 +146,7 @@ fn a_member_that_hung_for_seconds_is_back_and_holds_nobody_down() {
 fn who_leaves_is_down_at_once_and_knows_that_it_was_understood() {
     for (loss_percent, within_ms) in [(0, 200), (30, 600)] {
         for seed in 0..10 {
-            let mut world = SimulatedCluster::of(5, TimingProfile::Lan, seed);
+            let mut world = SimulatedCluster::build(5, TimingProfile::Lan, seed);
             world.loss_percent = loss_percent;
             world.run_ms(1_000);
             world.turn(4, Engine::leave);
@@ -173,7 +173,7 @@ fn who_leaves_alone_has_left() {
 // When the later incarnation is gone, the earlier one is shown again.
 #[test]
 fn of_two_members_under_one_name_the_later_is_seen() {
-    let mut world = SimulatedCluster::of(3, TimingProfile::Lan, 1);
+    let mut world = SimulatedCluster::build(3, TimingProfile::Lan, 1);
     world.run_ms(1_000);
     let twin = world.add();
     world.nodes[twin].name = "n2".into();
@@ -198,7 +198,7 @@ fn of_two_members_under_one_name_the_later_is_seen() {
 
 #[test]
 fn a_member_that_moves_to_another_address_is_the_same_member() {
-    let mut world = SimulatedCluster::of(4, TimingProfile::Lan, 1);
+    let mut world = SimulatedCluster::build(4, TimingProfile::Lan, 1);
     world.run_ms(1_000);
     world.kill(3);
     let moved = world.add();
@@ -216,7 +216,7 @@ fn a_member_that_moves_to_another_address_is_the_same_member() {
 
 #[test]
 fn another_name_at_an_address_ends_the_life_that_was_there() {
-    let mut world = SimulatedCluster::of(3, TimingProfile::Lan, 1);
+    let mut world = SimulatedCluster::build(3, TimingProfile::Lan, 1);
     world.run_ms(1_000);
     world.kill(2);
     world.nodes[2].name = "m2".into();
@@ -231,7 +231,7 @@ fn another_name_at_an_address_ends_the_life_that_was_there() {
 
 #[test]
 fn the_round_trip_time_is_measured() {
-    let mut world = SimulatedCluster::of(3, TimingProfile::Lan, 1);
+    let mut world = SimulatedCluster::build(3, TimingProfile::Lan, 1);
     world.run_ms(3_000);
     for (viewer, seen) in [(0, 1), (1, 2), (2, 0)] {
         let rtt_us = world.sees(viewer, seen).unwrap().rtt_us.unwrap();
@@ -243,7 +243,7 @@ fn the_round_trip_time_is_measured() {
 #[test]
 #[ignore = "slow"]
 fn the_dead_are_forgotten_after_an_hour() {
-    let mut world = SimulatedCluster::of(3, TimingProfile::Wan, 1);
+    let mut world = SimulatedCluster::build(3, TimingProfile::Wan, 1);
     world.kill(2);
     world.run_ms(60_000);
     assert_eq!(world.state(0, 2), Some(MemberState::Down));
@@ -253,7 +253,7 @@ fn the_dead_are_forgotten_after_an_hour() {
 
 #[test]
 fn the_dead_are_bounded() {
-    let mut world = SimulatedCluster::of(2, TimingProfile::Lan, 1);
+    let mut world = SimulatedCluster::build(2, TimingProfile::Lan, 1);
     world.turn(0, |engine, now: ClockReading| {
         for number in 0..3_000u16 {
             let [high, low] = number.to_be_bytes();
@@ -262,7 +262,7 @@ fn the_dead_are_bounded() {
             for member in [foca::Member::alive(identity.clone()), foca::Member::down(identity)] {
                 let members = std::iter::once(member);
                 engine.foca.apply_many(members, false, &mut engine.effects).unwrap();
-                engine.settle(now);
+                engine.flush_effects(now);
             }
         }
     });

@@ -18,7 +18,7 @@ fn all_have(world: &SimulatedCluster, of: usize, bytes: &str) -> bool {
 #[test]
 fn what_is_published_reaches_all_and_replaces_what_was() {
     for loss_percent in [0, 30] {
-        let mut world = SimulatedCluster::of(30, TimingProfile::Lan, 1);
+        let mut world = SimulatedCluster::build(30, TimingProfile::Lan, 1);
         world.loss_percent = loss_percent;
         publish(&mut world, 3, "first");
         world.run_until(1_000, |world| all_have(world, 3, "first"));
@@ -27,14 +27,14 @@ fn what_is_published_reaches_all_and_replaces_what_was() {
         world.run_until(1_000, |world| all_have(world, 3, "third"));
         world.run_ms(5_000);
         assert!(all_have(&world, 3, "third"));
-        let told = |event: &Event| matches!(event, Event::Metadata(_));
-        assert!(world.count(told) <= 30 * 3, "each is told once");
+        let report_of = |event: &Event| matches!(event, Event::Metadata(_));
+        assert!(world.count(report_of) <= 30 * 3, "each is told once");
     }
 }
 
 #[test]
 fn the_same_bytes_again_are_no_event() {
-    let mut world = SimulatedCluster::of(3, TimingProfile::Lan, 1);
+    let mut world = SimulatedCluster::build(3, TimingProfile::Lan, 1);
     publish(&mut world, 0, "same");
     world.run_ms(1_000);
     publish(&mut world, 0, "same");
@@ -46,7 +46,7 @@ fn the_same_bytes_again_are_no_event() {
 #[test]
 fn who_comes_late_or_comes_back_asks() {
     for loss_percent in [0, 30] {
-        let mut world = SimulatedCluster::of(20, TimingProfile::Lan, 1);
+        let mut world = SimulatedCluster::build(20, TimingProfile::Lan, 1);
         world.loss_percent = loss_percent;
         for index in 0..20 {
             publish(&mut world, index, "here");
@@ -72,7 +72,7 @@ fn who_comes_late_or_comes_back_asks() {
 // After a renewal, a member publishes its previous metadata again under the new incarnation.
 #[test]
 fn a_renewed_life_keeps_its_metadata() {
-    let mut world = SimulatedCluster::of(5, TimingProfile::Lan, 1);
+    let mut world = SimulatedCluster::build(5, TimingProfile::Lan, 1);
     publish(&mut world, 4, "mine");
     world.run_ms(1_000);
     world.pause(4);
@@ -85,7 +85,7 @@ fn a_renewed_life_keeps_its_metadata() {
 // A restarted member that hasn't published anything yet doesn't show the metadata of its previous incarnation.
 #[test]
 fn a_later_life_does_not_inherit() {
-    let mut world = SimulatedCluster::of(3, TimingProfile::Lan, 1);
+    let mut world = SimulatedCluster::build(3, TimingProfile::Lan, 1);
     publish(&mut world, 2, "before");
     world.run_ms(1_000);
     world.kill(2);

@@ -23,7 +23,7 @@ fn sides_are_apart(world: &SimulatedCluster) -> bool {
 #[ignore = "slow"]
 fn the_sides_of_a_partition_hold_each_other_down_and_come_together_again() {
     for seed in 0..10 {
-        let mut world = SimulatedCluster::of(5, TimingProfile::Lan, seed);
+        let mut world = SimulatedCluster::build(5, TimingProfile::Lan, seed);
         world.cut(is_same_side);
         world.run_until(3_000, sides_are_apart);
         world.run_ms(60_000);
@@ -39,7 +39,7 @@ fn the_sides_of_a_partition_hold_each_other_down_and_come_together_again() {
 #[test]
 fn a_partition_on_a_lossy_network_heals_too() {
     for seed in 0..10 {
-        let mut world = SimulatedCluster::of(5, TimingProfile::Lan, seed);
+        let mut world = SimulatedCluster::build(5, TimingProfile::Lan, seed);
         world.loss_percent = 30;
         world.cut(is_same_side);
         world.run_until(5_000, sides_are_apart);
@@ -52,7 +52,7 @@ fn a_partition_on_a_lossy_network_heals_too() {
 #[test]
 #[ignore = "slow"]
 fn a_partition_that_outlasts_memory_heals_by_the_seeds() {
-    let mut world = SimulatedCluster::of(5, TimingProfile::Wan, 1);
+    let mut world = SimulatedCluster::build(5, TimingProfile::Wan, 1);
     world.cut(is_same_side);
     world.run_ms(90 * 60_000);
     assert_eq!(world.state(0, 4), None, "forgotten");
@@ -64,7 +64,7 @@ fn a_partition_that_outlasts_memory_heals_by_the_seeds() {
 #[ignore = "slow"]
 fn a_member_that_one_other_does_not_hear_is_not_down() {
     for seed in 0..10 {
-        let mut world = SimulatedCluster::of(5, TimingProfile::Lan, seed);
+        let mut world = SimulatedCluster::build(5, TimingProfile::Lan, seed);
         world.cut(|from, to| (from, to) != (0, 1));
         world.run_ms(20_000);
         assert_eq!(world.downs(), 0, "the others probe it too");
@@ -74,7 +74,7 @@ fn a_member_that_one_other_does_not_hear_is_not_down() {
 
 #[test]
 fn who_is_cut_off_both_ways_is_down_and_back() {
-    let mut world = SimulatedCluster::of(5, TimingProfile::Lan, 1);
+    let mut world = SimulatedCluster::build(5, TimingProfile::Lan, 1);
     world.cut(|from, to| from != 0 && to != 0);
     world.run_until(2_000, |world| {
         (1..5).all(|viewer| world.state(viewer, 0) == Some(MemberState::Down))
@@ -92,7 +92,7 @@ fn who_is_cut_off_both_ways_is_down_and_back() {
 #[test]
 fn who_was_cut_off_has_nobody_declared_down() {
     for seed in 0..20 {
-        let mut world = SimulatedCluster::of(5, TimingProfile::Lan, seed);
+        let mut world = SimulatedCluster::build(5, TimingProfile::Lan, seed);
         world.cut(|from, to| from != 0 && to != 0);
         world.run_until(10_000, |world| {
             let is_down = |viewer, seen| world.state(viewer, seen) == Some(MemberState::Down);
@@ -130,7 +130,7 @@ fn members_that_start_in_any_order_find_each_other() {
 #[test]
 #[ignore = "slow"]
 fn a_newcomer_to_many_knows_all_soon() {
-    let mut world = SimulatedCluster::of(100, TimingProfile::Lan, 1);
+    let mut world = SimulatedCluster::build(100, TimingProfile::Lan, 1);
     let index = world.add();
     world.join(index, 0);
     world.run_until(5_000, SimulatedCluster::is_whole);
@@ -157,7 +157,7 @@ fn a_seed_that_starts_late_is_found() {
 #[ignore = "slow"]
 fn who_hears_nobody_has_nobody_declared_down() {
     for seed in 0..100 {
-        let mut world = SimulatedCluster::of(5, TimingProfile::Lan, seed);
+        let mut world = SimulatedCluster::build(5, TimingProfile::Lan, seed);
         world.run_ms(1_000 + seed);
         world.cut(|_, to| to != 0);
         world.run_ms(3_000);

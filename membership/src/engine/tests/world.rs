@@ -77,7 +77,7 @@ impl SimulatedCluster {
     }
 
     /// Creates `count` members that already know each other.
-    pub(super) fn of(count: usize, profile: TimingProfile, seed: u64) -> Self {
+    pub(super) fn build(count: usize, profile: TimingProfile, seed: u64) -> Self {
         let mut world = Self::new(profile, seed);
         let identities: Vec<Identity> = (0..count)
             .map(|_| {
@@ -92,7 +92,7 @@ impl SimulatedCluster {
                 let known = known.map(foca::Member::alive);
                 engine.effects.now_us = now.us;
                 engine.foca.apply_many(known, false, &mut engine.effects).unwrap();
-                engine.settle(now);
+                engine.flush_effects(now);
             });
             world.nodes[index].events.clear();
             let seeds = identities.iter().take(3).map(Identity::address).collect();

@@ -142,7 +142,7 @@ impl MachineStore {
     }
 
     /// Records that a snapshot was kept of a state that had these files.
-    pub(super) fn note_written(&self, before: ExternalFileUsage) {
+    pub(super) fn record_written(&self, before: ExternalFileUsage) {
         let outdated = |files: ExternalFileUsage| files.bytes.saturating_sub(files.needed_bytes);
         let (before, after) = (outdated(before), outdated(self.own_files()));
         let mut notes = self.snapshots.notes();
@@ -164,7 +164,7 @@ impl MachineStore {
     }
 
     /// Records that entries or a snapshot were refused for lack of space.
-    pub(crate) fn note_stall(&self) {
+    pub(crate) fn record_stall(&self) {
         if !is_recent(self.snapshots.notes().stalled_at.replace(Instant::now())) {
             tracing::warn!("the disk has no space for the cluster's next changes; waiting");
         }
@@ -189,8 +189,12 @@ impl MachineStore {
     /// are deleted first if the disk is nearly full.
     pub(super) async fn wait_for_files(&self) -> io::Result<()> {
         loop {
-            let usage = self.usage().filter(|it| it.headroom_bytes() < ENTRY_BYTES_MAX as u64);
-            let helps = |it: DiskUsage| it.gain_bytes >= it.least_gain_bytes(it.headroom_bytes());
+            let usage = self
+                .usage()
+                .filter(|disk_usage| disk_usage.headroom_bytes() < ENTRY_BYTES_MAX as u64);
+            let helps = |disk_usage: DiskUsage| {
+                disk_usage.gain_bytes >= disk_usage.least_gain_bytes(disk_usage.headroom_bytes())
+            };
             if usage.is_some_and(|usage| usage.may_write && helps(usage)) {
                 self.write_snapshot().await?;
             }
@@ -201,7 +205,7 @@ impl MachineStore {
                 return Err(io::Error::other("the replica has stopped"));
             }
             if usage.is_some_and(|usage| usage.headroom_bytes() == 0) {
-                self.note_stall();
+                self.record_stall();
             }
             sleep(WAITING_CHECK).await;
         }

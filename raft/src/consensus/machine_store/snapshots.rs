@@ -44,8 +44,8 @@ const STALL_MARGIN_BYTES: u64 = 200 << 20;
 pub(super) struct SnapshotManager {
     pub(super) store: SnapshotStore,
     /// Held while a snapshot is written or installed.
-    turn: Arc<AsyncMutex<()>>,
-    notes: Mutex<SpaceReclaimState>,
+    lock: Arc<AsyncMutex<()>>,
+    reclaim_state: Mutex<SpaceReclaimState>,
 }
 
 /// A snapshot that is being sent to a peer.
@@ -58,8 +58,8 @@ pub(crate) struct SnapshotExport {
 
 impl SnapshotManager {
     pub(super) fn new(store: SnapshotStore) -> Self {
-        let (turn, notes) = Default::default();
-        Self { store, turn, notes }
+        let (lock, reclaim_state) = Default::default();
+        Self { store, lock, reclaim_state }
     }
 
     pub(super) fn newest(&self) -> Option<SnapshotFile> {
@@ -67,10 +67,10 @@ impl SnapshotManager {
     }
 
     pub(super) fn notes(&self) -> MutexGuard<'_, SpaceReclaimState> {
-        self.notes.lock().expect("no holder of this lock panics")
+        self.reclaim_state.lock().expect("no holder of this lock panics")
     }
 
-    fn note_start(&self, bytes: u64) {
+    fn record_start(&self, bytes: u64) {
         let mut notes = self.notes();
         notes.started = (notes.started.0 + 1, bytes);
     }
@@ -87,7 +87,7 @@ impl SnapshotManager {
         let file = writer.finish()?;
         // Whether the old or the new snapshot is the newest is unknown after a failure here, so it is never tried again.
         self.store.keep(&file).map_err(io::Error::other)?;
-        image.kept();
+        image.on_snapshot_saved();
         let index = meta.last_log_id.map_or(0, |id| id.index);
         self.notes().taken = (index, file.len);
         tracing::info!(index, bytes = file.len, "wrote a snapshot");
@@ -112,7 +112,7 @@ impl MachineStore {
     /// The progress of applying while committed entries wait. They may wait for a snapshot that is being written or installed, but
     /// only as long as its size explains.
     pub(crate) fn apply_progress(&self, applied: LogIndex) -> StageProgress {
-        let is_busy = self.snapshots.turn.try_lock().is_err();
+        let is_busy = self.snapshots.lock.try_lock().is_err();
         let (count, bytes) = self.snapshots.notes().started;
         let allowance = bytes.saturating_mul(STALL_FACTOR).saturating_add(STALL_MARGIN_BYTES);
         let waiting_bytes = Some(if is_busy { allowance } else { 0 });
@@ -124,12 +124,12 @@ impl MachineStore {
     /// # Errors
     /// Any other failure of the disk, which also stops the replica.
     pub(crate) async fn write_snapshot(&self) -> io::Result<bool> {
-        let turn = Arc::clone(&self.snapshots.turn).lock_owned().await;
+        let turn = Arc::clone(&self.snapshots.lock).lock_owned().await;
         if self.has_ended() {
             return Err(io::Error::other("the replica has stopped"));
         }
         let (image, meta, files) = {
-            let _watch = MachinePanicReporter { failure: &self.failure, doing: "freeze" };
+            let _watch = MachinePanicReporter { failure: &self.failure, activity: "freeze" };
             let applied = self.read();
             let (last_log_id, last_membership) = (applied.last, applied.membership.clone());
             let mut meta =
@@ -137,14 +137,14 @@ impl MachineStore {
             meta.terms = self.history.applied();
             (applied.machine.freeze(), meta, applied.machine.own_files())
         };
-        self.snapshots.note_start(files.snapshot_bytes + files.bytes);
+        self.snapshots.record_start(files.snapshot_bytes + files.bytes);
         let (store, rate) = (self.clone(), self.rate());
         let write = move || {
             // The caller may be cancelled, so everything that must happen is done here.
             let _turn = turn;
             match store.snapshots.write(image, &meta, rate) {
                 Ok(()) => {
-                    store.note_written(files);
+                    store.record_written(files);
                     Ok(true)
                 }
                 Err(error) if error.kind() == io::ErrorKind::StorageFull => {
@@ -175,8 +175,8 @@ impl MachineStore {
     /// Replaces the machine by the one in `file`. Unless that is this replica's newest snapshot, the machine then writes a snapshot
     /// of its own, which may be much smaller because the machine has its own files.
     pub(super) async fn install(&self, meta: SnapshotMeta, file: SnapshotFile) -> io::Result<()> {
-        let (store, turn) = (self.clone(), Arc::clone(&self.snapshots.turn).lock_owned().await);
-        self.snapshots.note_start(file.len);
+        let (store, turn) = (self.clone(), Arc::clone(&self.snapshots.lock).lock_owned().await);
+        self.snapshots.record_start(file.len);
         let installed = move || {
             let _turn = turn;
             // The machine is empty after a failure, and the next holder of the lock must not write a snapshot of that.
@@ -188,9 +188,12 @@ impl MachineStore {
     }
 
     fn replace_machine(&self, meta: SnapshotMeta, file: SnapshotFile) -> io::Result<()> {
-        let _watch = MachinePanicReporter { failure: &self.failure, doing: "read a snapshot" };
+        let _watch = MachinePanicReporter { failure: &self.failure, activity: "read a snapshot" };
         let (index, bytes) = (meta.last_log_id.map_or(0, |id| id.index), file.len);
-        let is_newest = self.snapshots.newest().is_some_and(|it| it.path() == file.path());
+        let is_newest = self
+            .snapshots
+            .newest()
+            .is_some_and(|snapshot_file| snapshot_file.path() == file.path());
         let stored: layout::SnapshotMeta = codec::decode(&file.meta).map_err(invalid)?;
         self.drop_state();
         // Other readers share this lock, and no entry is applied while openraft installs a snapshot. If the snapshot
@@ -203,11 +206,11 @@ impl MachineStore {
             self.snapshots.write(machine.freeze(), &stored, None)?;
         }
         self.history.on_restore(stored.last_log_id, &stored.terms, machine.state());
-        self.note_voters(&meta.last_membership);
+        self.record_voters(&meta.last_membership);
         *self.write() =
             AppliedState { machine, last: meta.last_log_id, membership: meta.last_membership };
         self.snapshots.notes().left_bytes = 0;
-        self.note_version(self.read().machine.version());
+        self.record_version(self.read().machine.version());
         self.read().machine.installed();
         self.index.send_replace(index);
         tracing::info!(index, bytes, "installed a snapshot");
@@ -232,13 +235,13 @@ impl MachineStore {
         let spare_bytes = || self.snapshots.store.space().map_or(u64::MAX, |space| space.beyond(0));
         if spare_bytes() < needed_bytes {
             self.reclaim_space();
-            self.note_stall();
+            self.record_stall();
             if self.declined_for() >= RECLAIM_PERIOD {
                 // A snapshot that is being written may free enough, and another leader may send entries meanwhile.
-                let turn = Arc::clone(&self.snapshots.turn).lock_owned().await;
+                let turn = Arc::clone(&self.snapshots.lock).lock_owned().await;
                 let lacking_bytes = needed_bytes.saturating_sub(spare_bytes());
                 if is_ahead() && (1..=self.own_files().bytes).contains(&lacking_bytes) {
-                    self.shed(turn).await?;
+                    self.delete_files(turn).await?;
                 }
             }
             if spare_bytes() < needed_bytes {
@@ -265,7 +268,7 @@ impl MachineStore {
         notes.declined_since.get_or_insert((Instant::now(), applied)).0.elapsed()
     }
 
-    async fn shed(&self, turn: OwnedMutexGuard<()>) -> io::Result<()> {
+    async fn delete_files(&self, turn: OwnedMutexGuard<()>) -> io::Result<()> {
         let store = self.clone();
         store.snapshots.notes().declined_since = None;
         tracing::warn!(
@@ -273,7 +276,7 @@ impl MachineStore {
         );
         let shed = move || {
             let _turn = turn;
-            store.read().machine.shed()
+            store.read().machine.delete_files()
         };
         self.blocking.run(shed).await
     }

@@ -67,7 +67,7 @@ impl LoadGenerator {
         if self.running.take().is_some() {
             return Ok(());
         }
-        self.forget_the_slowest();
+        self.reset_slowest();
         self.begin()
     }
 
@@ -91,7 +91,7 @@ impl LoadGenerator {
     }
 
     /// Resets the slowest call.
-    pub(super) fn forget_the_slowest(&self) {
+    pub(super) fn reset_slowest(&self) {
         lock(&self.counters).done.slowest = Duration::ZERO;
     }
 
@@ -139,25 +139,25 @@ impl LoadTask {
             work_id: Some(fresh_job_id()),
             ..AddRequest::default()
         };
-        self.ask(|| self.client.add(job.clone())).await?;
+        self.request(|| self.client.add(job.clone())).await?;
         let claim = ClaimRequest {
             queues: vec![queue],
             request_id: Some(fresh_request_id()),
             ..ClaimRequest::new(WorkerId::parse("dev").expect("it is a name"))
         };
         let Some(wire::Work::Granted(work)) =
-            self.ask(|| self.client.claim(claim.clone())).await?.work
+            self.request(|| self.client.claim(claim.clone())).await?.work
         else {
             return None;
         };
         let (work_id, token) = (work.work_id, work.token);
         let complete = CompleteRequest::new(work_id, token);
-        self.ask(|| self.client.complete(&complete)).await.map(|_| ())
+        self.request(|| self.client.complete(&complete)).await.map(|_| ())
     }
 
     /// Returns the response to a call. Counts failed calls, and retries them unchanged, which is safe; returns
     /// `None` if a retry can't help.
-    async fn ask<T, F: Future<Output = Result<Answer<T>, ClientError>>>(
+    async fn request<T, F: Future<Output = Result<Answer<T>, ClientError>>>(
         &self,
         call: impl Fn() -> F,
     ) -> Option<T> {
@@ -167,7 +167,7 @@ impl LoadTask {
             lock(&self.counters).end(number, response.is_ok());
             match response {
                 Ok(response) => return Some(response.value),
-                Err(error) if !error.may_be_answered_yet() => return None,
+                Err(error) if !error.may_still_get_response() => return None,
                 Err(_) if self.stop.is_cancelled() => return None,
                 Err(_) => {}
             }
@@ -209,7 +209,7 @@ mod tests {
         let waits = work.done();
         assert_eq!((waits.slowest, waits.calls), (Duration::from_secs(3), 0));
         lock(&work.counters).end(number, false);
-        work.forget_the_slowest();
+        work.reset_slowest();
         let ended = work.done();
         assert_eq!((ended.slowest, ended.calls, ended.failed), (Duration::ZERO, 1, 1));
     }

@@ -33,7 +33,7 @@ pub(super) struct ClusterHosts {
 }
 
 impl ClusterHosts {
-    pub(super) fn of(servers: &[String], own: Option<&str>) -> Result<Self, Failure> {
+    pub(super) fn new(servers: &[String], own: Option<&str>) -> Result<Self, Failure> {
         match servers.len() {
             1 => {
                 return Err(Failure::usage(
@@ -64,8 +64,9 @@ impl ClusterHosts {
         let found =
             servers.iter().map(|server| addresses(server)).collect::<Result<Vec<_>, _>>()?;
         for (position, server) in servers.iter().enumerate() {
-            let is_same =
-                |other: &usize| found[*other].iter().any(|it| found[position].contains(it));
+            let is_same = |other: &usize| {
+                found[*other].iter().any(|ip_addr| found[position].contains(ip_addr))
+            };
             if let Some(other) = (0..position).find(is_same) {
                 let message = match &servers[other] {
                     other if other == server => format!("{server} is named twice"),
@@ -112,12 +113,12 @@ impl ClusterHosts {
         let others = self.servers.iter().filter(|server| *server != self.own());
         thread::scope(|scope| {
             let dials: Vec<_> = others
-                .map(|server| (server, scope.spawn(|| PeerPortProbeResult::of(server))))
+                .map(|server| (server, scope.spawn(|| PeerPortProbeResult::probe(server))))
                 .collect();
-            let answer = |dial: thread::ScopedJoinHandle<'_, _>| dial.join().ok();
+            let response = |dial: thread::ScopedJoinHandle<'_, _>| dial.join().ok();
             dials
                 .into_iter()
-                .filter_map(|(server, dial)| Some((server.clone(), answer(dial)?)))
+                .filter_map(|(server, dial)| Some((server.clone(), response(dial)?)))
                 .collect()
         })
     }
@@ -235,7 +236,7 @@ pub(super) enum PeerPortProbeResult {
 }
 
 impl PeerPortProbeResult {
-    fn of(server: &str) -> Self {
+    fn probe(server: &str) -> Self {
         let found = addresses(server).unwrap_or_default();
         let mut response = Self::Refused;
         for address in found {

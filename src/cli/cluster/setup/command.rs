@@ -85,11 +85,11 @@ impl SetupArgs {
         // The server may be started in another directory.
         let folder = path::absolute(&folder).unwrap_or(folder);
         if !self.alone && self.servers.is_empty() {
-            self.servers = ask_for_servers()?;
+            self.servers = prompt_for_servers()?;
         }
         let cluster = match self.servers.as_slice() {
             [] => None,
-            servers => Some(ClusterHosts::of(servers, self.own_address.as_deref())?),
+            servers => Some(ClusterHosts::new(servers, self.own_address.as_deref())?),
         };
         let data = if self.dir.is_none() { DATA.into() } else { folder.join("data") };
         let mut of_server = environment.clone();
@@ -118,7 +118,8 @@ impl SetupArgs {
             write(&settings.key(), text, private, group)?;
         }
         if !is_written {
-            let was_private = fs::metadata(settings.file()).is_ok_and(|it| it.mode() & 0o004 == 0);
+            let was_private =
+                fs::metadata(settings.file()).is_ok_and(|metadata| metadata.mode() & 0o004 == 0);
             let (mode, group) = if was_private { (private, group) } else { (0o644, None) };
             let old = settings.file().with_extension("toml.old");
             match fs::rename(settings.file(), &old) {
@@ -145,7 +146,7 @@ impl SetupArgs {
 }
 
 /// Prompts for the servers, if the session is interactive.
-fn ask_for_servers() -> Result<Vec<String>, Failure> {
+fn prompt_for_servers() -> Result<Vec<String>, Failure> {
     if !io::stdin().is_terminal() {
         return Err(Failure::usage(
             "name all servers (`queue setup 10.0.0.1 10.0.0.2 10.0.0.3`), or add --alone for a single server",
@@ -153,11 +154,11 @@ fn ask_for_servers() -> Result<Vec<String>, Failure> {
     }
     let question = "Addresses of all servers, this one included, separated by spaces.\n\
                     For a single server that only this machine uses, press Enter: ";
-    let response = ask(question)?;
+    let response = prompt(question)?;
     Ok(response.split([' ', ',']).filter(|word| !word.is_empty()).map(str::to_owned).collect())
 }
 
-fn ask(question: &str) -> Result<String, Failure> {
+fn prompt(question: &str) -> Result<String, Failure> {
     print_stderr(question);
     let mut line = String::new();
     let read = io::stdin().read_line(&mut line);
@@ -170,7 +171,7 @@ fn confirm(file: &Path) -> Result<(), Failure> {
     let file = file.display();
     let question =
         format!("{file} has other settings. Replace its addresses, and keep a copy? [y/N] ");
-    if io::stdin().is_terminal() && ask(&question)?.to_lowercase().starts_with('y') {
+    if io::stdin().is_terminal() && prompt(&question)?.to_lowercase().starts_with('y') {
         return Ok(());
     }
     Err(Failure::usage(format!(

@@ -63,7 +63,9 @@ impl Settings<'_> {
     pub(super) fn url(&self, is_alone: bool) -> String {
         match self.kept_address("listen", is_alone) {
             Some(address) if !address.ip().is_unspecified() => format!("http://{address}"),
-            kept => format!("http://127.0.0.1:{}", kept.map_or(HTTP_PORT, |it| it.port())),
+            kept => {
+                format!("http://127.0.0.1:{}", kept.map_or(HTTP_PORT, |address| address.port()))
+            }
         }
     }
 
@@ -96,8 +98,8 @@ impl Settings<'_> {
             text += &self.cluster_text(cluster);
             kept.remove(self.key_setting());
             // `insecure` had no effect on a server that only this machine reached, and must not expose it now.
-            let listen = old("listen").and_then(|it| it.parse::<SocketAddr>().ok());
-            if self.are_unencrypted() || listen.is_none_or(|it| it.ip().is_loopback()) {
+            let listen = old("listen").and_then(|old| old.parse::<SocketAddr>().ok());
+            if self.are_unencrypted() || listen.is_none_or(|address| address.ip().is_loopback()) {
                 kept.remove("insecure");
             }
         } else {
@@ -126,14 +128,14 @@ impl Settings<'_> {
         let any = if cluster.own().contains(':') { "[::]" } else { "0.0.0.0" };
         let listen = self.kept_address("listen", false);
         let peer_listen =
-            self.kept_address("peer_listen", false).filter(|it| it.port() == PEER_PORT);
-        let shown = |address: Option<SocketAddr>, port: u16| {
-            address.map_or_else(|| format!("{any}:{port}"), |it| it.to_string())
+            self.kept_address("peer_listen", false).filter(|address| address.port() == PEER_PORT);
+        let display = |address: Option<SocketAddr>, port: u16| {
+            address.map_or_else(|| format!("{any}:{port}"), |address| address.to_string())
         };
-        let mut text = format!("listen = {:?}\n", shown(listen, HTTP_PORT));
+        let mut text = format!("listen = {:?}\n", display(listen, HTTP_PORT));
         // By default, it follows from `listen`.
         if listen.is_some() || peer_listen.is_some() {
-            _ = writeln!(text, "peer_listen = {:?}", shown(peer_listen, PEER_PORT));
+            _ = writeln!(text, "peer_listen = {:?}", display(peer_listen, PEER_PORT));
         }
         _ = write!(
             text,

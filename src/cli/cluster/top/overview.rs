@@ -7,7 +7,7 @@ use state::{JobState, QueueName};
 use wire::{ErrorGroup, NodeStatus, Problem, QueueStatus, Rates, RatesResponse};
 
 use crate::cli::output::{
-    report::{for_people, gist, readable, shortened},
+    report::{for_people, main_line, readable, shortened},
     screen::Colorizer,
     times::from_now,
 };
@@ -56,22 +56,22 @@ impl Overview {
 
     fn verdict(&self, now_ms: u64, columns: usize, paint: Colorizer) -> Vec<String> {
         let status = &self.status.value;
-        let troubles = &status.troubles;
+        let problems = &status.troubles;
         let indented = |text: &str| wrapped(text, columns - 4).map(|line| format!("   {line}"));
         let mut lines = vec![];
         if let Some(failure) = &self.failure {
             let age = from_now(self.at_ms, now_ms);
             lines.push(paint.bad(&format!(" x No server answers. The figures are from {age}.")));
             lines.extend(indented(failure).take(2));
-        } else if troubles.is_empty() {
+        } else if problems.is_empty() {
             lines.push(paint.good(&format!(" ✓ {}", readable(&status.headline))));
         }
-        for trouble in troubles.iter().take(TROUBLES_MAX) {
-            lines.push(headline(trouble, now_ms, paint));
-            lines.extend(indented(&trouble.mend));
+        for problem in problems.iter().take(TROUBLES_MAX) {
+            lines.push(headline(problem, now_ms, paint));
+            lines.extend(indented(&problem.mend));
         }
-        if troubles.len() > TROUBLES_MAX {
-            lines.push(format!("   `queue status` shows all {} problems.", troubles.len()));
+        if problems.len() > TROUBLES_MAX {
+            lines.push(format!("   `queue status` shows all {} problems.", problems.len()));
         }
         let open = status.open_to.iter().map(|open_to| format!("Open to {open_to}."));
         let facts: Vec<String> = iter::once(status.summary.clone()).chain(open).collect();
@@ -146,15 +146,15 @@ fn count(queue: &QueueStatus, state: JobState) -> u64 {
     queue.by_state.get(&state).copied().unwrap_or(0)
 }
 
-fn headline(trouble: &Problem, now_ms: u64, paint: Colorizer) -> String {
-    let text = readable(&trouble.headline);
-    let minutes = trouble.since_at_ms.map_or(0, |since| now_ms.saturating_sub(since) / 60_000);
+fn headline(problem: &Problem, now_ms: u64, paint: Colorizer) -> String {
+    let text = readable(&problem.headline);
+    let minutes = problem.since_at_ms.map_or(0, |since| now_ms.saturating_sub(since) / 60_000);
     let since = match minutes {
         0 => String::new(),
         1..60 => format!(" (for {minutes} min)"),
         _ => format!(" (for {})", for_people(minutes * 60_000)),
     };
-    if trouble.severity == "critical" {
+    if problem.severity == "critical" {
         paint.bad(&format!(" x {text}")) + &since
     } else {
         paint.busy(&format!(" ! {text}")) + &since
@@ -162,8 +162,10 @@ fn headline(trouble: &Problem, now_ms: u64, paint: Colorizer) -> String {
 }
 
 fn error(group: &ErrorGroup, now_ms: u64, columns: usize, paint: Colorizer) -> String {
-    let text =
-        shortened(&readable(&gist(group.label.as_ref().unwrap_or(&group.error))), columns - 11);
+    let text = shortened(
+        &readable(&main_line(group.label.as_ref().unwrap_or(&group.error))),
+        columns - 11,
+    );
     let queues: Vec<&str> = group.queues.keys().map(QueueName::as_str).collect();
     let (queues, last) =
         (shortened(&queues.join(", "), 24), from_now(group.last_at_ms.min(now_ms), now_ms));

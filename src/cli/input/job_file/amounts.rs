@@ -9,7 +9,7 @@ const TOTALS: [&str; 8] =
 /// Returns the probable value of a number in any format: `1.25E+01`, `($1,200.50)`, `12,50 €`, `15%`, `3 kg`.
 pub(super) fn amount(cell: &str) -> Option<f64> {
     let start = cell.find(char::is_alphanumeric)?;
-    let end = cell.rfind(|letter: char| letter.is_ascii_digit())? + 1;
+    let end = cell.rfind(|character: char| character.is_ascii_digit())? + 1;
     let digits = cell.get(start..end).filter(|_| cell.len() - end <= " EUR)".len())?;
     let split = digits.rsplit_once(['.', ',']).filter(|(_, decimals)| decimals.len() != 3);
     let (whole, decimals) = split.unwrap_or((digits, ""));
@@ -35,14 +35,15 @@ impl Sums {
             return true;
         }
         self.sums.resize(amounts.len(), 0.0);
-        self.sums.iter_mut().zip(amounts).for_each(|(sum, it)| *sum += it.unwrap_or(0.0));
+        self.sums.iter_mut().zip(amounts).for_each(|(sum, value)| *sum += value.unwrap_or(0.0));
         self.rows += 1;
         false
     }
 
     /// A few small numbers often add up by chance, so they also require a label, or a row without any text.
     fn is_total(&self, row: &Row, amounts: &[Option<f64>], is_last: bool) -> bool {
-        let pairs = || amounts.iter().zip(&self.sums).filter_map(|(it, sum)| Some(((*it)?, *sum)));
+        let pairs =
+            || amounts.iter().zip(&self.sums).filter_map(|(value, sum)| Some(((*value)?, *sum)));
         let adds_up = |(amount, sum): (f64, f64)| amount != 0.0 && (amount - sum).abs() < 0.015;
         let has_sum = pairs().any(adds_up);
         if !has_sum && !is_last {

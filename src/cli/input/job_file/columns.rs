@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, value::RawValue};
 use wire::{
     AddRequest,
-    job_fields::{Allowed, JOB_FIELDS, JobField, Wanted},
+    job_fields::{Allowed, ExpectedValue, JOB_FIELDS, JobField},
 };
 
 use super::{
@@ -41,7 +41,11 @@ pub(super) struct Columns {
 
 impl Columns {
     /// All payload columns are text at first. Fails with the reason if two columns conflict.
-    pub(super) fn of(header: &Row, separator: char, is_payload_only: bool) -> Result<Self, String> {
+    pub(super) fn new(
+        header: &Row,
+        separator: char,
+        is_payload_only: bool,
+    ) -> Result<Self, String> {
         let whole_payload = header.filled().find(|name| WHOLE_PAYLOAD.contains(&&*as_field(name)));
         let whole_payload = whole_payload.filter(|_| !is_payload_only);
         let column = |name: &String| {
@@ -67,7 +71,8 @@ impl Columns {
         let each: Vec<Column> = header.cells.iter().map(column).collect::<Result<_, _>>()?;
 
         let mut seen = BTreeSet::new();
-        let mut named = each.iter().zip(&header.cells).filter(|(it, _)| **it != Column::Unnamed);
+        let mut named =
+            each.iter().zip(&header.cells).filter(|(column, _)| **column != Column::Unnamed);
         if let Some((_, name)) = named.find(|(column, _)| !seen.insert(*column)) {
             return Err(format!("two columns are named `{}`: rename one", visible(name)));
         }
@@ -80,7 +85,7 @@ impl Columns {
         for (column, survey) in self.each.iter_mut().zip(surveys) {
             if let Column::Payload(name, kind) = column {
                 *kind = survey.column_type();
-                notes.extend(survey.note(name));
+                notes.extend(survey.hint(name));
             } else if *column == Column::Unnamed && survey.cells > 0 {
                 notes.push("the first column is left out as an index; to keep it, name it".into());
             }
@@ -118,7 +123,8 @@ impl Columns {
 
         let job = AddRequest::parse(json.as_bytes()).map_err(|error| {
             let field = error.details.get("field").and_then(Value::as_str).unwrap_or_default();
-            let position = self.each.iter().position(|it| *it == Column::Job(field.to_owned()));
+            let position =
+                self.each.iter().position(|column| *column == Column::Job(field.to_owned()));
             match position.and_then(|position| row.cells.get(position)) {
                 Some(cell) => {
                     format!("{} The cell contains `{}`. {IF_DATA}", error.error, visible(cell))
@@ -144,8 +150,8 @@ impl Columns {
                 Column::Tag(name) => _ = tags.insert(name.clone(), cell.clone()),
                 Column::Job(name) if name == "tags" => tags.extend(tags_in(cell)?),
                 Column::Job(name) => {
-                    requires_payload |=
-                        JobField::named(name).is_some_and(|it| it.allowed != Allowed::Always);
+                    requires_payload |= JobField::named(name)
+                        .is_some_and(|job_field| job_field.allowed != Allowed::Always);
                     fields.push((name, job_field(name, cell)?));
                 }
             }
@@ -178,9 +184,11 @@ fn job_field(name: &str, cell: &str) -> Result<String, String> {
             visible(cell)
         ));
     }
-    let wants_number = JobField::named(name).is_some_and(|field| field.wanted == Wanted::Number);
+    let wants_number =
+        JobField::named(name).is_some_and(|field| field.wanted == ExpectedValue::Number);
     // Some programs add `.0` to the whole numbers of a column with empty cells.
-    let is_whole = cell.strip_suffix(".0").unwrap_or(cell).bytes().all(|it| it.is_ascii_digit());
+    let is_whole =
+        cell.strip_suffix(".0").unwrap_or(cell).bytes().all(|byte| byte.is_ascii_digit());
     Ok(match name {
         "payload" | "config" if is_json => cell.to_owned(),
         "backoff" | "depends_on" if is_structure => cell.to_owned(),

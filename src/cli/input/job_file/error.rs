@@ -33,7 +33,7 @@ impl ImportError {
     }
 
     /// Converts an error of the source at this line.
-    pub(super) fn of_io(line: u64, source: &io::Error) -> Self {
+    pub(super) fn from_io(line: u64, source: &io::Error) -> Self {
         match DecodeError::inside(source).map_or(Some(line), |error| error.line) {
             Some(line) => Self::at(line, source.to_string()),
             None => Self::File(source.to_string()),
@@ -50,8 +50,12 @@ impl From<ImportError> for Failure {
 
 /// Returns the beginning of a user's text for a message, with invisible characters spelled out.
 pub(super) fn visible(text: &str) -> String {
-    let spelled = |letter: char| {
-        if letter.is_ascii() { letter.to_string() } else { letter.escape_debug().to_string() }
+    let spelled = |character: char| {
+        if character.is_ascii() {
+            character.to_string()
+        } else {
+            character.escape_debug().to_string()
+        }
     };
     shortened(text.trim_ascii(), 40).chars().map(spelled).collect()
 }

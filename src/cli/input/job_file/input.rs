@@ -58,7 +58,7 @@ impl Input {
             let text = text_reader(Box::new(file.try_clone()?))?;
             Ok((text, start.map(|start| (file, start, metadata.len()))))
         };
-        let (text, file) = opened().map_err(|error| ImportError::of_io(1, &error))?;
+        let (text, file) = opened().map_err(|error| ImportError::from_io(1, &error))?;
 
         let mut input =
             Self { beginning: String::new(), rest: Some(Box::new(text)), file, progress };
@@ -87,7 +87,7 @@ impl Input {
             && lines < lines_max
             && self.beginning.len() < bytes_max
         {
-            let piece = rest.fill_buf().map_err(|error| ImportError::of_io(1, &error))?;
+            let piece = rest.fill_buf().map_err(|error| ImportError::from_io(1, &error))?;
             let text = String::from_utf8_lossy(piece);
             lines += text.lines().filter(|line| !line.trim().is_empty()).count();
             self.beginning.push_str(&text);
@@ -107,7 +107,7 @@ impl Input {
         let mut copy = temporary_file().map_err(ImportError::Spool)?;
         let length = io::copy(&mut self.text()?, &mut copy).map_err(|error| {
             let is_of_input = error.raw_os_error().is_none();
-            if is_of_input { ImportError::of_io(1, &error) } else { ImportError::Spool(error) }
+            if is_of_input { ImportError::from_io(1, &error) } else { ImportError::Spool(error) }
         })?;
         self.file = Some((copy, 0, length));
         Ok(())
@@ -129,6 +129,6 @@ impl Input {
             file.seek(SeekFrom::Start(*start))?;
             text_reader(Box::new(self.progress.wrap_read(file.take(length))))
         };
-        Ok(Box::new(reopened().map_err(|error| ImportError::of_io(1, &error))?))
+        Ok(Box::new(reopened().map_err(|error| ImportError::from_io(1, &error))?))
     }
 }

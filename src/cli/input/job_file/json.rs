@@ -132,7 +132,7 @@ impl<R: BufRead> ObjectReader<R> {
         self.text.drain(..self.taken);
         self.taken = 0;
         let piece =
-            self.source.fill_buf().map_err(|error| ImportError::of_io(self.line, &error))?;
+            self.source.fill_buf().map_err(|error| ImportError::from_io(self.line, &error))?;
         let length = piece.len();
         self.text.extend_from_slice(piece);
         self.source.consume(length);
@@ -150,11 +150,12 @@ impl<R: BufRead> ObjectReader<R> {
 }
 
 /// Returns a note if the first object mixes data with fields of a job, which leave its payload.
-pub(super) fn note_on_fields(beginning: &str) -> Option<String> {
+pub(super) fn hint_on_fields(beginning: &str) -> Option<String> {
     let mut first = serde_json::Deserializer::from_str(beginning.trim_start_matches('['));
     let object = Map::deserialize(&mut first).ok()?;
-    let is_of_job =
-        |key: &&str| JobField::named(key).is_some_and(|it| it.allowed == Allowed::Always);
+    let is_of_job = |key: &&str| {
+        JobField::named(key).is_some_and(|job_field| job_field.allowed == Allowed::Always)
+    };
     let of_job: Vec<&str> = object.keys().map(String::as_str).filter(is_of_job).collect();
     let is_mixed = (1..object.len()).contains(&of_job.len()) && !of_job.contains(&"payload");
     is_mixed.then(|| {
@@ -201,7 +202,7 @@ mod tests {
 
     #[test]
     fn objects_are_found_however_they_are_laid_out() {
-        for (text, places) in [
+        for (text, locations) in [
             ("{\"a\":1}\n{\"a\":\"}\"}\n", [(1, 1), (2, 1)]),
             ("\u{feff}{\"a\":1}\r\n\r\n\u{feff}{\"a\":\"}\"}", [(1, 1), (3, 1)]),
             ("{\n \"a\": 1\n}\n{\n \"a\": \"}\"\n}\n", [(1, 1), (4, 1)]),
@@ -217,7 +218,7 @@ mod tests {
                 found.iter().map(|(_, _, payload)| payload.replace([' ', '\n'], "")).collect();
             assert_eq!(payloads, ["{\"a\":1}", "{\"a\":\"}\"}"], "{text}");
             let found: Vec<_> = found.iter().map(|(line, in_line, _)| (*line, *in_line)).collect();
-            assert_eq!(found, places, "{text}");
+            assert_eq!(found, locations, "{text}");
         }
         for nothing in ["", "\n\n", "[]", "[\n]\n"] {
             assert_eq!(read(nothing), (vec![], None));

@@ -26,10 +26,11 @@ pub(super) struct Layout {
 
 impl Layout {
     /// Returns `None` if the text has no rows.
-    pub(super) fn of(input: &Input, options: &FileOptions) -> Result<Option<Self>, ImportError> {
+    pub(super) fn new(input: &Input, options: &FileOptions) -> Result<Option<Self>, ImportError> {
         let split_at = |separator| Self::split_at(separator, input, options);
         let candidates = SEPARATORS.into_iter().filter(|_| options.separator.is_none());
-        let mut tables: Vec<Self> = candidates.filter_map(|it| split_at(it).ok()?).collect();
+        let mut tables: Vec<Self> =
+            candidates.filter_map(|candidate| split_at(candidate).ok()?).collect();
         tables.retain(|table| table.header.cells.len() > 1);
         tables.sort_by_key(|table| Reverse(table.fit()));
 
@@ -92,8 +93,9 @@ impl Layout {
             return Err(ImportError::at(other.line, reason));
         }
         if let [name] = &self.header.cells[..]
-            && let Some(other) =
-                name.chars().find(|it| self.separator == '\t' && SEPARATORS.contains(it))
+            && let Some(other) = name
+                .chars()
+                .find(|character| self.separator == '\t' && SEPARATORS.contains(character))
         {
             let flag = separator_flag(other);
             let reason =
@@ -120,7 +122,8 @@ impl Layout {
         let is_name = words == titles.len() || title.text.starts_with(char::is_lowercase);
         let may_be_one_column = title.cells.len() == 1 && (is_name || has_spaces);
         let is_ambiguous = may_be_one_column || words < 3 && header.filled().count() == 2;
-        titles.len() > TITLES_MAX || !is_set_off && is_ambiguous && !stands_out(header, rows)
+        titles.len() > TITLES_MAX
+            || !is_set_off && is_ambiguous && !has_name_above_values(header, rows)
     }
 
     /// A row of names that is set off from the header, or stands out from the rows below it.
@@ -129,7 +132,8 @@ impl Layout {
             let below = &self.rows[index + 1..];
             let has_gap = has_own_gap(row, below);
             let is_set_off = index == 0 && (has_gap || is_comment(&self.header));
-            let is_other = is_set_off || (index == 0 || has_gap) && stands_out(row, below);
+            let is_other =
+                is_set_off || (index == 0 || has_gap) && has_name_above_values(row, below);
             (is_other && !row.filled().any(is_value)).then_some(row)
         })
     }
@@ -138,14 +142,16 @@ impl Layout {
     fn data_in_header(&self) -> Option<&str> {
         let shape =
             |cell: &str| cell.replace(char::is_alphabetic, "a").replace(char::is_numeric, "1");
-        let is_period =
-            |cell: &str| cell.split(['-', '/', '.']).any(|it| matches!(it.parse(), Ok(1900..2100)));
+        let is_period = |cell: &str| {
+            cell.split(['-', '/', '.']).any(|part| matches!(part.parse(), Ok(1900..2100)))
+        };
         let periods = self.header.filled().filter(|name| is_period(name)).count();
         self.header.cells.iter().enumerate().find_map(|(position, name)| {
             let below = self.rows.first().and_then(|row| row.cells.get(position));
             let below = below.map_or("", String::as_str);
             let extension = name.rfind('.').filter(|_| position == 0).map(|dot| &name[dot..]);
-            let is_alike = extension.is_some_and(|it| it.len() > 1 && below.ends_with(it))
+            let is_alike = extension
+                .is_some_and(|extension| extension.len() > 1 && below.ends_with(extension))
                 || name.matches(char::is_numeric).count() > 2 && shape(name) == shape(below);
             let is_data = match (is_period(name), periods) {
                 (false, _) => is_alike || is_value(name),
@@ -179,7 +185,7 @@ fn count_titles(rows: &[Row]) -> usize {
     let has_gap = has_own_gap(name, cells);
     let is_plain_name = name.words() == 1 && !name.filled().any(is_value);
     let is_clear = has_gap && title.words() > 2 && is_plain_name
-        || (has_gap || comments > 0) && stands_out(name, cells);
+        || (has_gap || comments > 0) && has_name_above_values(name, cells);
     if is_clear { comments.max(1) } else { 0 }
 }
 
@@ -193,13 +199,13 @@ fn is_comment(row: &Row) -> bool {
 }
 
 /// Whether a row has a name above a column of values.
-fn stands_out(row: &Row, below: &[Row]) -> bool {
+fn has_name_above_values(row: &Row, below: &[Row]) -> bool {
     row.cells.iter().enumerate().any(|(position, name)| {
         let cells = below.iter().filter_map(|row| row.cells.get(position));
         let mut cells = cells.filter(|cell| !cell.is_empty()).peekable();
-        let is_missing = MISSING.iter().any(|it| it.eq_ignore_ascii_case(name));
+        let is_missing = MISSING.iter().any(|text| text.eq_ignore_ascii_case(name));
         let is_name = !is_missing && !is_value(name) && !name.contains(char::is_numeric);
-        is_name && cells.peek().is_some() && cells.all(|it| is_value(it))
+        is_name && cells.peek().is_some() && cells.all(|cell| is_value(cell))
     })
 }
 

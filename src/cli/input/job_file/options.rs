@@ -58,7 +58,7 @@ impl FileOptions {
         let lines = text.split_inclusive('\n').zip(1..);
         let skipped = lines.take_while(|(text, line)| text.trim().is_empty() || self.skips(*line));
         let start: usize = skipped.map(|(text, _)| text.len()).sum();
-        text[start..].trim_start_matches(|letter| letter <= ' ')
+        text[start..].trim_start_matches(|character| character <= ' ')
     }
 
     pub(super) fn keeps(&self, line: u64) -> bool {

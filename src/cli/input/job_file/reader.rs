@@ -108,7 +108,7 @@ impl JobFile {
         }
         let text = self.options.after_skipped(&self.input.beginning);
         if !self.options.payload_only {
-            self.notes.extend(json::note_on_fields(text));
+            self.notes.extend(json::hint_on_fields(text));
         }
         if text.starts_with('[') {
             self.input.spool()?;
@@ -125,7 +125,7 @@ impl JobFile {
             options.separator.get_or_insert('\t');
         }
 
-        let Some(layout) = Layout::of(input, options)? else {
+        let Some(layout) = Layout::new(input, options)? else {
             let reason =
                 "the first 1,000 lines have no header. If the file is JSON, add `--read-as json`";
             return if input.is_whole() { Ok(()) } else { Err(ImportError::File(reason.into())) };
@@ -149,7 +149,7 @@ impl JobFile {
 
         input.spool()?;
         let surveys = survey(input.text()?, &layout, options)?;
-        let columns = Columns::of(header, layout.separator, options.payload_only);
+        let columns = Columns::new(header, layout.separator, options.payload_only);
         let mut columns = columns.map_err(|reason| ImportError::at(header.line, reason))?;
         notes.push(format!("line {} is the header, with {}", header.line, columns.description()));
         notes.extend(columns.set_types(&surveys));

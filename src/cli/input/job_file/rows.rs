@@ -38,8 +38,7 @@ impl Row {
 
     /// Whether it is a line of a table that is drawn for people.
     pub(super) fn is_ruler(&self) -> bool {
-        let is_stroke =
-            |it| matches!(it, '\0'..=' ' | '-' | '=' | '+' | ':' | '|' | ',' | ';' | '─'..='╿');
+        let is_stroke = |character| matches!(character, '\0'..=' ' | '-' | '=' | '+' | ':' | '|' | ',' | ';' | '─'..='╿');
         let runs = ["---", "-- ", "===", "──", ":-", "|-|", "|--"];
         self.text.chars().all(is_stroke) && runs.iter().any(|run| self.text.contains(run))
     }
@@ -162,8 +161,10 @@ impl<R: BufRead> RowReader<R> {
     fn read_line(&mut self, row: &mut Row) -> Result<bool, ImportError> {
         let start = row.text.len();
         loop {
-            let piece =
-                self.source.fill_buf().map_err(|it| ImportError::of_io(self.lines + 1, &it))?;
+            let piece = self
+                .source
+                .fill_buf()
+                .map_err(|error| ImportError::from_io(self.lines + 1, &error))?;
             let length = if row.text[start..].ends_with('\r') {
                 usize::from(piece.starts_with(b"\n"))
             } else {
@@ -194,13 +195,13 @@ impl<R: BufRead> RowReader<R> {
 /// Reads a cell as PostgreSQL's `COPY` writes it. `None` if it has a backslash that is no such escape.
 pub(super) fn unescaped(cell: &str) -> Option<String> {
     let mut text = String::new();
-    let mut letters = if cell == r"\N" { "" } else { cell }.chars();
-    while let Some(letter) = letters.next() {
-        if letter == '\\' {
-            let escape = "\\nrtbfv".find(letters.next()?)?;
+    let mut characters = if cell == r"\N" { "" } else { cell }.chars();
+    while let Some(character) = characters.next() {
+        if character == '\\' {
+            let escape = "\\nrtbfv".find(characters.next()?)?;
             text.push(['\\', '\n', '\r', '\t', '\x08', '\x0c', '\x0b'][escape]);
         } else {
-            text.push(letter);
+            text.push(character);
         }
     }
     Some(text)

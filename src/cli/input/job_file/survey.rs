@@ -106,8 +106,8 @@ fn is_remark(row: &Row, layout: &Layout) -> bool {
         return false;
     }
 
-    let mut above = layout.rows.iter().filter(|it| it.line < row.line).peekable();
-    let is_below_values = above.peek().is_some() && above.all(|it| is_value(&it.cells[0]));
+    let mut above = layout.rows.iter().filter(|other| other.line < row.line).peekable();
+    let is_below_values = above.peek().is_some() && above.all(|row| is_value(&row.cells[0]));
     let is_set_off = row.follows_gap && row.words() > 2;
     is_below_values || is_set_off
 }

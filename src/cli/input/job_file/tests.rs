@@ -230,7 +230,8 @@ fn each_job_knows_its_line() {
         ("Ours:\n```json\n[\n{},\n{}]\n```\n", [4, 5]),
         ("{\n\"items\": [\n{},\n\n{}],\n\"atomic\": true}", [3, 5]),
     ] {
-        let found: Vec<u64> = read("-", text).unwrap().iter().map(|it| it.line).collect();
+        let found: Vec<u64> =
+            read("-", text).unwrap().iter().map(|parsed_job| parsed_job.line).collect();
         assert_eq!(found, lines, "{text:?}");
     }
 }
@@ -281,12 +282,12 @@ fn a_column_has_a_type_only_if_all_its_cells_agree() {
 
 #[test]
 fn notes_say_how_the_file_is_read() {
-    let said = notes("-", "Jobs of May\n,to,Priority,tags.a\n0,b,1,c\n");
+    let message = notes("-", "Jobs of May\n,to,Priority,tags.a\n0,b,1,c\n");
     let expected = "line 1 is skipped as a title: `Jobs of May`\n\
                     line 2 is the header, with the payload fields `to`, and the job fields `priority`, `tags.a`. \
                     If the file has only data, add `--payload-only`\n\
                     the first column is left out as an index; to keep it, name it";
-    assert_eq!(said, expected);
+    assert_eq!(message, expected);
     assert!(
         notes("-", r#"{"to":"a","group":"admins"}"#).contains("`group` aren't part of the payload")
     );
@@ -296,7 +297,7 @@ fn notes_say_how_the_file_is_read() {
 #[test]
 fn a_note_names_the_cell_that_makes_numbers_text() {
     let note = |cells: &str| notes("a.tsv", &format!("n\n{}", cells.replace(' ', "\n")));
-    for (cells, said) in [
+    for (cells, message) in [
         ("1 n/a", "line 3: the cell `n/a` makes the whole column `n` text"),
         ("1,5 2.5", "line 3: the cell `2.5` makes"),
         ("1 1\u{a0}000", r"the cell `1\u{a0}000`"),
@@ -305,7 +306,7 @@ fn a_note_names_the_cell_that_makes_numbers_text() {
         ("1.250E+01", "the cell `1.250E+01`"),
         ("15%", "the cell `15%`"),
     ] {
-        assert!(note(cells).contains(said), "{}", note(cells));
+        assert!(note(cells).contains(message), "{}", note(cells));
     }
     for cells in ["1 2", "a b 3", "007 008", "2026-05-01", "12:30", "A1", "1.2.3", "+4930123456"] {
         assert!(!note(cells).contains("makes"), "{}", note(cells));
@@ -338,8 +339,8 @@ fn columns_become_the_fields_that_they_name() {
 #[test]
 fn a_field_that_no_column_can_set_is_referred_to_json() {
     let hint = |text| read("-", text).unwrap().remove(0).job.hint.unwrap();
-    let told = hint("to,run_max_ms\na,5000\n");
-    assert!(told.contains("use a file of JSON") && !told.contains("send"), "{told}");
+    let reported = hint("to,run_max_ms\na,5000\n");
+    assert!(reported.contains("use a file of JSON") && !reported.contains("send"), "{reported}");
     // A column `payload` does make this one a field.
     assert!(hint("to,share\na,b\n").contains("send the payload as `payload`"));
 }

@@ -69,8 +69,8 @@ impl TypeSurvey {
             self.first_text.get_or_insert_with(|| (line, visible(cell)));
         }
 
-        let is_code =
-            cell.bytes().all(|it| it.is_ascii_digit() || it == b'+') && !fits(&ColumnType::Number);
+        let is_code = cell.bytes().all(|byte| byte.is_ascii_digit() || byte == b'+')
+            && !fits(&ColumnType::Number);
         self.cells += 1;
         self.typed += u64::from(is_amount && !is_code || fits(&ColumnType::Boolean));
     }
@@ -80,7 +80,7 @@ impl TypeSurvey {
     }
 
     /// Returns a note if the column is text, although at least half of its cells look like another type.
-    pub(super) fn note(&self, column: &str) -> Option<String> {
+    pub(super) fn hint(&self, column: &str) -> Option<String> {
         let (line, cell) = self.first_text.as_ref().filter(|_| 2 * self.typed >= self.cells)?;
         Some(format!(
             "line {line}: the cell `{cell}` makes the whole column `{}` text. To get numbers or booleans, write each cell like \
@@ -92,7 +92,8 @@ impl TypeSurvey {
 
 /// Whether a cell is clearly a number: no leading zero, no exponent, and no decimal mark that could separate thousands.
 fn is_number(cell: &str, decimal_mark: char, separator: char) -> bool {
-    let are_digits = |text: &str| !text.is_empty() && text.bytes().all(|it| it.is_ascii_digit());
+    let are_digits =
+        |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     let is_whole = |text: &str| are_digits(text) && (text == "0" || !text.starts_with('0'));
     let unsigned = cell.strip_prefix('-').unwrap_or(cell);
     let Some((whole, decimals)) = unsigned.split_once(decimal_mark) else {

@@ -20,7 +20,9 @@ type Object<'text> = BTreeMap<String, &'text RawValue>;
 pub(super) fn remove_fence(input: &mut Input, notes: &mut Vec<String>) -> Result<(), ImportError> {
     let is_prose = |line: &&str| line.trim().ends_with(':') || !line.contains(SEPARATORS);
     let first_lines = input.beginning.lines().take(TITLES_MAX).take_while(is_prose);
-    let Some(opening) = first_lines.take_while(|it| !it.contains('"')).position(is_fence) else {
+    let Some(opening) =
+        first_lines.take_while(|first_lines| !first_lines.contains('"')).position(is_fence)
+    else {
         return Ok(());
     };
     input.read_on(usize::MAX)?;
@@ -62,10 +64,11 @@ pub(super) fn unwrap_list(
     let object: Object<'_> = serde_json::from_str(options.after_skipped(text)).unwrap_or_default();
 
     let is_batch = object.keys().all(|key| BATCH_FIELDS.contains(&key.as_str()));
-    let items = object.get("items").filter(|it| is_batch && (it.get() == "[]" || has_rows(it)));
+    let items =
+        object.get("items").filter(|json| is_batch && (json.get() == "[]" || has_rows(json)));
     let list = match (&options.items, items) {
         (Some(key), _) => {
-            object.get(key).filter(|it| it.get().starts_with('[')).ok_or_else(|| {
+            object.get(key).filter(|json| json.get().starts_with('[')).ok_or_else(|| {
                 ImportError::File(format!("--items requires one JSON object with the list `{key}`"))
             })?
         }
@@ -113,7 +116,7 @@ fn check_is_one_job(object: &Object<'_>, notes: &mut Vec<String>) -> Result<(), 
 
     let is_numbered = |object: &Object<'_>| object.keys().any(|key| key.parse::<u64>().is_ok());
     let inner: Result<Vec<_>, _> =
-        object.values().map(|it| serde_json::from_str(it.get())).collect();
+        object.values().map(|json| serde_json::from_str(json.get())).collect();
     if inner.is_ok_and(|inner| is_numbered(object) || inner.iter().any(is_numbered)) {
         return Err(refusal(
             "For a job per row, export a list, in pandas with `orient=\"records\"`",

@@ -108,7 +108,7 @@ fn check_job(
     defaults.complete(&mut job).map_err(|reason| ImportError::at(line, reason))?;
 
     let Some(id) = &job.work_id else { return Ok(None) };
-    let content = (&job.queue, &job.work_type, job.payload.as_ref().map(|it| it.get()));
+    let content = (&job.queue, &job.work_type, job.payload.as_ref().map(|payload| payload.get()));
     Ok(Some(NamedJob {
         id_hash: hasher.hash_one(id),
         line: line.try_into().unwrap_or(u32::MAX),

@@ -46,7 +46,7 @@ impl LogPrinter {
             let end = end.map(|end| serde_name(&end).replace('_', " "));
             let end = end.or(live.then(|| "running".to_owned())).map(|end| format!(": {end}"));
             let worker = readable(node_id.as_str());
-            self.note(&format!(
+            self.print_note(&format!(
                 "--- attempt {attempt} on {worker} (token {}){}",
                 token.0,
                 end.unwrap_or_default()
@@ -62,7 +62,7 @@ impl LogPrinter {
 
     pub(super) fn gap(&mut self, gap: LogGap) -> Result<(), Failure> {
         self.end_line()?;
-        self.note(&format!("… {} missing …", size(gap.bytes)));
+        self.print_note(&format!("… {} missing …", size(gap.bytes)));
         if let Some((_, gaps)) = &mut self.collected {
             gaps.push(gap);
         }
@@ -70,7 +70,7 @@ impl LogPrinter {
     }
 
     /// Prints a line that isn't the job's output.
-    pub(super) fn note(&self, line: &str) {
+    pub(super) fn print_note(&self, line: &str) {
         if self.collected.is_none() {
             print_stderr(&format!("{line}\n"));
         }
@@ -107,7 +107,7 @@ impl LogPrinter {
     /// Prints output from the job's progress and error, and says so before the first of it.
     pub(super) fn fallback(&mut self, text: &str) -> Result<(), Failure> {
         if self.is_empty() && !text.is_empty() {
-            self.note(
+            self.print_note(
                 "--- no output is stored; these are the last lines in the job's progress and error",
             );
         }
@@ -128,7 +128,7 @@ impl LogPrinter {
 fn size(bytes: u64) -> String {
     let unit = [(1_000_000_000, "GB"), (1_000_000, "MB"), (1000, "kB")]
         .into_iter()
-        .find(|it| bytes >= it.0);
+        .find(|entry| bytes >= entry.0);
     match unit {
         Some((unit, name)) => format!("{}.{} {name}", bytes / unit, bytes % unit * 10 / unit),
         None if bytes == 1 => "1 byte".to_owned(),

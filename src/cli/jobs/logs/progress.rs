@@ -5,7 +5,7 @@ use serde_json::Value;
 use state::JobState;
 use wire::Job;
 
-use crate::cli::output::report::{gist, readable};
+use crate::cli::output::report::{main_line, readable};
 
 pub(super) struct ProgressOutput {
     tail: Option<usize>,
@@ -38,7 +38,7 @@ impl ProgressOutput {
 /// The error to show after the `printed` output: all of it, or only its main line and the exit status if the output has that line.
 pub(super) fn summary(error: &str, printed: &str) -> String {
     let (error, status) = (readable(error), "the command ended with ");
-    let gist = gist(&error);
+    let gist = main_line(&error);
     if !printed.replace('\t', " ").contains(&gist) {
         return error.trim_end().to_owned();
     }
@@ -51,24 +51,24 @@ pub(super) fn summary(error: &str, printed: &str) -> String {
 /// The output in a job's progress. The error of a job that has ended follows it.
 fn output(job: &Job) -> String {
     let progress = job.progress.as_deref();
-    let said = progress.and_then(|said| serde_json::from_str::<Value>(said.get()).ok());
-    let text = |name: &str| said.as_ref()?.get(name)?.as_str();
-    let said = text("log").or_else(|| text("output")).unwrap_or_default();
+    let progress = progress.and_then(|progress| serde_json::from_str::<Value>(progress.get()).ok());
+    let text = |name: &str| progress.as_ref()?.get(name)?.as_str();
+    let progress = text("log").or_else(|| text("output")).unwrap_or_default();
     match job
         .error
         .as_deref()
         .filter(|_| is_terminal(job.state) && job.state != JobState::Completed)
     {
-        Some(error) if error.contains(said) => error.to_owned(),
-        Some(error) => format!("{said}\n{error}"),
-        None => said.to_owned(),
+        Some(error) if error.contains(progress) => error.to_owned(),
+        Some(error) => format!("{progress}\n{error}"),
+        None => progress.to_owned(),
     }
 }
 
 /// Returns the new part of `output`. Its beginning may already be cut off, so `shown` is matched by its end.
-fn new_lines(shown: &str, output: &str) -> String {
-    let starts = shown.char_indices().map(|(at, _)| at);
-    let known = starts.map(|at| &shown[at..]).find(|rest| output.starts_with(rest));
+fn new_lines(printed: &str, output: &str) -> String {
+    let starts = printed.char_indices().map(|(at, _)| at);
+    let known = starts.map(|at| &printed[at..]).find(|rest| output.starts_with(rest));
     let new = &output[known.map_or(0, str::len)..];
     let new = if known.is_some() { new.trim_start_matches('\n') } else { new };
     if new.is_empty() { String::new() } else { format!("{}\n", new.trim_end_matches('\n')) }
@@ -80,7 +80,7 @@ mod tests {
 
     #[test]
     fn only_what_is_new_is_printed() {
-        for (shown, output, expected) in [
+        for (text, output, expected) in [
             ("", "a\nb", "a\nb\n"),
             ("a\nb", "a\nb", ""),
             ("a\nb", "a\nb\nc", "c\n"),
@@ -88,7 +88,7 @@ mod tests {
             ("a\nb", "y\nz", "y\nz\n"),
             ("", "", ""),
         ] {
-            assert_eq!(new_lines(shown, output), expected, "{shown:?} {output:?}");
+            assert_eq!(new_lines(text, output), expected, "{text:?} {output:?}");
         }
     }
 

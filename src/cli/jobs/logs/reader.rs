@@ -82,7 +82,8 @@ impl<'a> LogReader<'a> {
     }
 
     pub(super) fn has_output(&self) -> bool {
-        self.printed.values().any(|offset| *offset > 0) || self.attempts().any(|it| it.bytes > 0)
+        self.printed.values().any(|offset| *offset > 0)
+            || self.attempts().any(|log_attempt| log_attempt.bytes > 0)
     }
 
     pub(super) fn is_unfinished(&self) -> bool {
@@ -114,7 +115,9 @@ impl<'a> LogReader<'a> {
                 return Ok(true);
             }
             // The rest of a cut character is in no page.
-            if let Some(stuck) = position.filter(|it| Some(*it) == self.unread(&ends)) {
+            if let Some(stuck) =
+                position.filter(|log_position| Some(*log_position) == self.unread(&ends))
+            {
                 self.printed.insert(stuck.token, stuck.offset + 1);
             }
             if self.unread(&ends).is_none() || printer.is_closed() {
@@ -169,9 +172,16 @@ impl<'a> LogReader<'a> {
             (std::mem::take(&mut self.page.pieces), std::mem::take(&mut self.page.gaps));
         for attempt in self.attempts().cloned().collect::<Vec<_>>() {
             let token = attempt.token;
-            let texts = pieces.iter().filter(|it| it.token == token).map(|it| (it.offset, Ok(it)));
+            let texts = pieces
+                .iter()
+                .filter(|log_piece| log_piece.token == token)
+                .map(|log_piece| (log_piece.offset, Ok(log_piece)));
             let mut parts: Vec<(u64, Result<&LogPiece, &LogGap>)> = texts
-                .chain(gaps.iter().filter(|it| it.token == token).map(|it| (it.offset, Err(it))))
+                .chain(
+                    gaps.iter()
+                        .filter(|log_gap| log_gap.token == token)
+                        .map(|log_gap| (log_gap.offset, Err(log_gap))),
+                )
                 .collect();
             parts.sort_by_key(|(offset, _)| *offset);
             let is_new = !self.printed.contains_key(&token);

@@ -84,7 +84,9 @@ impl Backoff<'_> {
             // A wait releases the job itself, until the earliest retry.
             let has_wait = || job.calls(|calls| calls.pending_wait().is_some());
             let no_steps = if has_wait()? { None } else { job.exclude_branches().await? };
-            let (delay, is_piped) = job.calls(|it| (it.next_retry_in(), it.has_piped_step()))?;
+            let (delay, is_piped) = job.calls(|workflow_calls| {
+                (workflow_calls.next_retry_in(), workflow_calls.has_piped_step())
+            })?;
             let is_stuck = self.stdout != StdoutUse::Log
                 && !job.keeps_job
                 && is_piped

@@ -43,7 +43,7 @@ impl CheckpointArgs {
         session: &Session,
         environment: &ProcessEnvironment,
     ) -> Result<Exit, Failure> {
-        let job = CurrentJob::of(session, environment)?;
+        let job = CurrentJob::new(session, environment)?;
         if let Some(given) = self.set {
             return set(&job, &given, environment, session.style.is_json()).await;
         }

@@ -26,7 +26,7 @@ use crate::{
         output::{
             child_rows,
             pages::items_of,
-            report::{CommandOutput, OutputStyle, cannot_print, gist, print_stderr},
+            report::{CommandOutput, OutputStyle, cannot_print, main_line, print_stderr},
         },
         session::Session,
     },
@@ -84,7 +84,7 @@ impl GatherArgs {
         environment: &ProcessEnvironment,
         flags: &[(&str, String)],
     ) -> Result<Exit, Failure> {
-        let job = CurrentJob::of_workflow(session, environment).await?;
+        let job = CurrentJob::from_workflow(session, environment).await?;
         check_timeout_flag(self.max, flags)?;
         let wait = Wait { call: job.wait_request(&self.name), timeout: self.max, job };
         unless_terminated(environment, self.call(&wait, session.style)).await
@@ -118,9 +118,14 @@ impl GatherArgs {
             }
             (WaitStatus::TimedOut, _) => {
                 job.end(&call, CallOutcome::Error(Exit::WAIT_TIMED_OUT.0))?;
-                let counts =
-                    job.saved(Some(name)).await?.waits.remove(name).and_then(|it| it.children);
-                let counts = counts.map(|it| format!(": {}", child_rows::in_a_line(&it)));
+                let counts = job
+                    .saved(Some(name))
+                    .await?
+                    .waits
+                    .remove(name)
+                    .and_then(|saved_wait| saved_wait.children);
+                let counts = counts
+                    .map(|child_counts| format!(": {}", child_rows::summary_line(&child_counts)));
                 let message = format!(
                     "the wait for the children of `{name}` has timed out{}",
                     counts.unwrap_or_default()
@@ -147,7 +152,7 @@ impl GatherArgs {
             first = self.print(job, counts.total, style).await?;
         }
         if exit != Exit::OK {
-            let (counts, first) = (child_rows::in_a_line(&counts), first.unwrap_or_default());
+            let (counts, first) = (child_rows::summary_line(&counts), first.unwrap_or_default());
             print_stderr(&format!("`{name}` has {counts}{first}\n"));
         }
         Ok(exit)
@@ -205,10 +210,11 @@ impl GatherArgs {
         loop {
             // Another branch must not release the job while this one only waits for a response.
             let running = job.local.begin_step();
-            let page = job.answer(|| job.client.children(&job.id, &query)).await?;
+            let page = job.request_body(|| job.client.children(&job.id, &query)).await?;
             drop(running);
             let (rows, next) = (&page.value.items, page.value.next);
-            let indexes = query.after.map_or(0, |it| it + 1)..next.map_or(total, |it| it + 1);
+            let indexes =
+                query.after.map_or(0, |number| number + 1)..next.map_or(total, |number| number + 1);
             let hidden = (rows.len() < indexes.len()).then(|| {
                 "some children are hidden, because the access token isn't for their queues"
                     .to_owned()
@@ -222,7 +228,7 @@ impl GatherArgs {
             first = first.or_else(|| {
                 let row = rows.iter().find(|row| row.state != ChildState::Completed)?;
                 let error =
-                    row.error.as_deref().map_or_else(|| row.state.as_str().to_owned(), gist);
+                    row.error.as_deref().map_or_else(|| row.state.as_str().to_owned(), main_line);
                 Some(format!("; child {} ({}): {error}", row.index, child_rows::id_of(row)))
             });
             let lines = CommandOutput {
@@ -231,7 +237,7 @@ impl GatherArgs {
             };
             lines
                 .print(OutputStyle { format: Format::Jsonl, ..style })
-                .map_err(|it| cannot_print(&it))?;
+                .map_err(|error| cannot_print(&error))?;
             if next.is_none() {
                 return Ok(first);
             }

@@ -27,6 +27,6 @@ fn is_busy(id: &str) -> bool {
     let read =
         |file| fs::read_to_string(format!("/proc/{id}/task/{id}/{file}")).unwrap_or_default();
     id.parse() != Ok(process::id())
-        && (read("stat").rsplit_once(") ").is_some_and(|(_, it)| it.starts_with(['R', 'D']))
+        && (read("stat").rsplit_once(") ").is_some_and(|(_, text)| text.starts_with(['R', 'D']))
             || read("children").split_whitespace().any(is_busy))
 }

@@ -57,7 +57,7 @@ pub(super) fn mixed_with_checkpoint() -> Failure {
 }
 
 impl<'a> CurrentJob<'a> {
-    pub(super) fn of(
+    pub(super) fn new(
         session: &'a Session,
         environment: &ProcessEnvironment,
     ) -> Result<Self, Failure> {
@@ -79,11 +79,11 @@ impl<'a> CurrentJob<'a> {
 
     /// The same for a call that needs a worker. Without one the job fails, because nothing keeps the script from taking the
     /// exit code for a saved outcome.
-    pub(super) async fn of_workflow(
+    pub(super) async fn from_workflow(
         session: &'a Session,
         environment: &ProcessEnvironment,
     ) -> Result<Self, Failure> {
-        let job = Self::of(session, environment)?;
+        let job = Self::new(session, environment)?;
         if !job.has_worker {
             let error = format!(
                 "steps and waits require a workflow: start the script with `queue worker` or `queue run` of this release, \

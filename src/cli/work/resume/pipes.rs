@@ -23,7 +23,7 @@ const WRITABLE: u32 = 0o200;
 
 /// Whether another step may be waiting for this process's stdout. That is assumed if `/proc` can't tell.
 pub(super) fn may_feed_step() -> bool {
-    let kind = fstat(io::stdout()).map(|it| FileType::from_raw_mode(it.st_mode));
+    let kind = fstat(io::stdout()).map(|stat| FileType::from_raw_mode(stat.st_mode));
     matches!(kind, Ok(FileType::Fifo | FileType::Socket))
         && may_reach(&getpgrp().as_raw_nonzero().to_string(), &process::id().to_string())
 }
@@ -38,8 +38,8 @@ fn may_reach(script: &str, writer: &str) -> bool {
     }
     while let Some(id) = reached.pop() {
         // Some shells connect commands with sockets, whose two ends have different ids.
-        let has_socket =
-            fs::metadata(format!("/proc/{id}/fd/1")).is_ok_and(|it| it.file_type().is_socket());
+        let has_socket = fs::metadata(format!("/proc/{id}/fd/1"))
+            .is_ok_and(|metadata| metadata.file_type().is_socket());
         if has_socket || id != writer && program(&id) == program(writer) {
             return true;
         }
@@ -51,15 +51,16 @@ fn may_reach(script: &str, writer: &str) -> bool {
 
 fn with_descendants(id: &str) -> Vec<String> {
     let threads = fs::read_dir(format!("/proc/{id}/task")).into_iter().flatten().flatten();
-    let children: String =
-        threads.filter_map(|it| fs::read_to_string(it.path().join("children")).ok()).collect();
+    let children: String = threads
+        .filter_map(|entry| fs::read_to_string(entry.path().join("children")).ok())
+        .collect();
     children.split_whitespace().flat_map(with_descendants).chain([id.to_owned()]).collect()
 }
 
 fn pipes(id: &str, mode: u32) -> BTreeSet<u64> {
     let links = fs::read_dir(format!("/proc/{id}/fd")).into_iter().flatten().flatten();
     links
-        .filter(|link| link.metadata().is_ok_and(|it| it.mode() & mode != 0))
+        .filter(|link| link.metadata().is_ok_and(|metadata| metadata.mode() & mode != 0))
         .filter_map(|link| fs::metadata(link.path()).ok())
         .filter(|file: &Metadata| file.file_type().is_fifo())
         .map(|file| file.ino())
@@ -90,7 +91,8 @@ mod tests {
             let root = shell.id().to_string();
             let find = |words: &str| {
                 with_descendants(&root).into_iter().find(|id| {
-                    fs::read_to_string(format!("/proc/{id}/cmdline")).is_ok_and(|it| it == words)
+                    fs::read_to_string(format!("/proc/{id}/cmdline"))
+                        .is_ok_and(|text| text == words)
                 })
             };
             let writer = test_support::wait_for("both steps", Duration::from_mins(1), || {

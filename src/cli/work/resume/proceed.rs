@@ -73,7 +73,7 @@ impl CurrentJob<'_> {
         if self.is_over() {
             return Err(stopped());
         }
-        let response = self.ask_to_proceed(next, path, keep_lease).await?;
+        let response = self.request_proceed(next, path, keep_lease).await?;
         if response.status == ProceedStatus::Stopped {
             warn(&format!("job {}: {}", self.id, response.reason.unwrap_or_default()));
             return Err(self.until_stopped(Marker::Ended).await);
@@ -85,8 +85,8 @@ impl CurrentJob<'_> {
     }
 
     /// Waits until the run's path differs from `asked`, or until a stop would lose no work.
-    async fn hold(&self, asked: &RunPath) -> Result<HoldEnd, Failure> {
-        let has_progress = || self.calls(|calls| calls.path != *asked);
+    async fn hold(&self, path: &RunPath) -> Result<HoldEnd, Failure> {
+        let has_progress = || self.calls(|calls| calls.path != *path);
         let (held_since, mut quiet_since) = (Instant::now(), Instant::now());
         let mut pause = POLL_INTERVAL;
         loop {

@@ -30,7 +30,9 @@ const SCRIPT_POLL_INTERVAL: Duration = Duration::from_millis(5);
 pub(super) fn local_state(environment: &ProcessEnvironment) -> LocalState {
     let token = environment.variable("QUEUE_TOKEN").and_then(|token| token.parse().ok());
     let dir = environment.variable(AttemptDir::VARIABLE).zip(token);
-    let depth = environment.variable(AttemptDir::IN_STEP_VARIABLE).and_then(|it| it.parse().ok());
+    let depth = environment
+        .variable(AttemptDir::IN_STEP_VARIABLE)
+        .and_then(|variable| variable.parse().ok());
     LocalState {
         dir: dir.and_then(|(path, token)| AttemptDir::inherited(path, Token(token))),
         depth: depth.unwrap_or(0),

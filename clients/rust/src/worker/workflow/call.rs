@@ -127,7 +127,7 @@ impl<'job> Call<'job> {
         let (kind, name) = key.clone();
         let (mut index, mut markers, mut is_repeated) = (0, Vec::new(), false);
         job.change(|state| {
-            is_repeated = state.calls.iter().any(|it| it.key == key);
+            is_repeated = state.calls.iter().any(|call_record| call_record.key == key);
             (index, markers) = (state.calls.len(), std::mem::take(&mut state.markers));
             let (delivered, alarms) = (state.delivered, state.alarms);
             state.calls.push(CallRecord {
@@ -179,7 +179,9 @@ impl<'job> Call<'job> {
                 return ended;
             }
             let is_quiet = |at: Instant| at.elapsed() >= DROP_TIMEOUT;
-            if self.job.state(|it| it.working <= it.held.len() && it.active_at.is_none_or(is_quiet))
+            if self
+                .job
+                .state(|run| run.working <= run.held.len() && run.active_at.is_none_or(is_quiet))
             {
                 break;
             }

@@ -93,7 +93,8 @@ impl Claimed {
     ) -> Result<Option<Children<Output>>, Failure> {
         let digest = digest_of(&jobs);
         let (call, children) = self.run_children(name, jobs, Some(digest), timeout).await?;
-        call.deliver(children.as_ref().is_none_or(|it| it.counts.unsuccessful() > 0)).await;
+        call.deliver(children.as_ref().is_none_or(|children| children.counts.unsuccessful() > 0))
+            .await;
         Ok(children)
     }
 
@@ -124,12 +125,14 @@ impl Claimed {
                 "{name} may have at most {CHILDREN_MAX} jobs: let its children gather jobs"
             ))
         };
-        let total =
-            u32::try_from(jobs.len()).ok().filter(|it| *it <= CHILDREN_MAX).ok_or_else(too_many)?;
+        let total = u32::try_from(jobs.len())
+            .ok()
+            .filter(|number| *number <= CHILDREN_MAX)
+            .ok_or_else(too_many)?;
         let (call, history) = self.begin(OutcomeKind::Wait, name).await?;
         let (earlier, awaited) = (history.waits.get(&call.name), Awaited::within(timeout));
         let items = Arc::new(Items { name: call.name.clone(), jobs, total, digest });
-        if !earlier.is_some_and(|it| it.read) {
+        if !earlier.is_some_and(|saved_wait| saved_wait.read) {
             call.add_children(&items, earlier.is_none().then_some(0)).await?;
         }
         let Some(value) = call.wait(history, awaited).await? else { return Ok((call, None)) };
@@ -285,26 +288,25 @@ impl Turn {
         let response = job.write(|| job.api().add_children(&page)).await?;
         let release = match &response {
             None => Some(("no space for its children", FULL_DELAY)),
-            Some(it) => {
-                (it.added < it.total && job.is_draining()).then_some((STOPPING, Duration::ZERO))
-            }
+            Some(response) => (response.added < response.total && job.is_draining())
+                .then_some((STOPPING, Duration::ZERO)),
         };
         if let Some((reason, delay)) = release
             && self.may_release().await?
         {
             self.release(reason, Some(delay)).await?;
         }
-        Ok(response.map(|it| (it.added, it.total)))
+        Ok(response.map(|response| (response.added, response.total)))
     }
 }
 
 impl Items {
     fn page(&self, job: &Claimed, offset: Option<u32>) -> AddChildrenRequest<&AddRequest> {
-        let rest = offset.and_then(|it| self.jobs.get(it as usize..)).unwrap_or_default();
+        let rest = offset.and_then(|offset| self.jobs.get(offset as usize..)).unwrap_or_default();
         let mut bytes = 0;
         let items = rest.iter().take(BATCH_ITEMS_MAX).take_while(|item| {
             let fits = bytes < PAGE_BYTES;
-            bytes += item.payload.as_ref().map_or(0, |it| it.get().len());
+            bytes += item.payload.as_ref().map_or(0, |payload| payload.get().len());
             fits
         });
         AddChildrenRequest {
@@ -327,17 +329,17 @@ fn digest_of(jobs: &[AddRequest]) -> String {
             Value::Array(items) => items.into_iter().map(sorted).collect(),
             Value::Object(fields) => {
                 let fields: BTreeMap<_, _> = fields.into_iter().collect();
-                fields.into_iter().map(|(key, it)| (key, sorted(it))).collect()
+                fields.into_iter().map(|(key, field)| (key, sorted(field))).collect()
             }
             other => other,
         }
     }
     let mut hash = Context::new(&SHA256);
     for job in jobs {
-        let payload = job.payload.as_ref().map_or("{}", |it| it.get());
+        let payload = job.payload.as_ref().map_or("{}", |payload| payload.get());
         let payload = serde_json::from_str(payload)
-            .map_or_else(|_| payload.to_owned(), |it| sorted(it).to_string());
-        let work_type = job.work_type.as_ref().map_or("default", |it| it.as_str());
+            .map_or_else(|_| payload.to_owned(), |value| sorted(value).to_string());
+        let work_type = job.work_type.as_ref().map_or("default", |work_type| work_type.as_str());
         hash.update(format!("{work_type}\n{payload}\n").as_bytes());
     }
     HEXLOWER.encode(&hash.finish().as_ref()[..16])

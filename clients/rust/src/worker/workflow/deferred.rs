@@ -31,7 +31,8 @@ impl Call<'_> {
         ran_for: Duration,
     ) -> Result<(), Failure> {
         let (history, _) = self.job.history().await?;
-        let has_failed = history.errors.as_ref().is_some_and(|it| it.contains_key(&self.name));
+        let has_failed =
+            history.errors.as_ref().is_some_and(|errors| errors.contains_key(&self.name));
         let is_first_run = !has_failed && !history.started.contains(&self.name);
         let is_cheap = ran_for < DEFER_TIME && value.get().len() <= SAVED_VALUE_BYTES_MAX;
         let may_defer = is_first_run && is_cheap && max_attempts > 1;

@@ -104,7 +104,7 @@ impl Call<'_> {
         let target = Target::Step { name: self.name.clone(), max_attempts };
         loop {
             self.admit().await?;
-            if self.ask_or_hold(&target).await? {
+            if self.request_or_hold(&target).await? {
                 return self.on_allowed().await;
             }
         }
@@ -116,7 +116,7 @@ impl Call<'_> {
         if history.waits.contains_key(&self.name) {
             return Ok(());
         }
-        while !self.job.is_caught_up() && !self.ask_or_hold(&target).await? {}
+        while !self.job.is_caught_up() && !self.request_or_hold(&target).await? {}
         self.on_allowed().await
     }
 
@@ -133,10 +133,10 @@ impl Call<'_> {
     }
 
     /// Returns whether the call is allowed. A held call first waits until the run makes progress, or else stops the job.
-    async fn ask_or_hold(&self, target: &Target) -> Result<bool, Failure> {
-        let (job, asked) = (self.job, target.clone());
+    async fn request_or_hold(&self, target: &Target) -> Result<bool, Failure> {
+        let (job, requested) = (self.job, target.clone());
         let progress = job.state(RunState::progress);
-        let decision = job.in_turn(|turn| turn.ask_keeping_lease(asked)).await?;
+        let decision = job.in_turn(|turn| turn.request_keeping_lease(requested)).await?;
         let Decision::Held { reason } = decision else { return Ok(true) };
 
         let _held = Held::new(self);
@@ -156,7 +156,7 @@ impl Call<'_> {
             let stopping = |mut turn: Turn| async move {
                 let is_stuck = |state: &RunState| state.held.contains(&key) && state.is_stuck();
                 let may_stop = turn.flush(false).await? && turn.job.state(is_stuck);
-                Ok(may_stop && turn.ask_to_stop(&target, reason).await?)
+                Ok(may_stop && turn.request_stop(&target, reason).await?)
             };
             if job.in_turn(stopping).await? {
                 return Ok(true);
@@ -180,7 +180,7 @@ impl Claimed {
     /// Returns when the job may complete or restart.
     pub(in crate::worker) async fn proceed_to_end(&self) -> Result<(), Failure> {
         let own_steps = usize::from(CURRENT_STEP.try_with(|_| ()).is_ok());
-        while !self.in_turn(move |turn| turn.ask_to_end(own_steps)).await? {
+        while !self.in_turn(move |turn| turn.request_end(own_steps)).await? {
             sleep(RETRY_DELAY).await;
             self.check_for_parked_steps();
         }
@@ -249,7 +249,7 @@ impl Claimed {
 
 impl Turn {
     /// Asks without stopping the job, because other branches may still make calls. The request carries the deferred value.
-    async fn ask_keeping_lease(mut self, target: Target) -> Result<Decision, Failure> {
+    async fn request_keeping_lease(mut self, target: Target) -> Result<Decision, Failure> {
         let job = self.job.clone();
         job.check()?;
         if self.outbox.deferred.is_some() {
@@ -274,14 +274,14 @@ impl Turn {
     }
 
     /// Returns whether the job may end now. It stops a refused job once no step works, except for the caller's own.
-    async fn ask_to_end(mut self, own_steps: usize) -> Result<bool, Failure> {
+    async fn request_end(mut self, own_steps: usize) -> Result<bool, Failure> {
         let (job, is_saved) = (self.job.clone(), self.flush(false).await?);
         if !job.run().history.initialized() {
             let history = self.read_history().await?;
             self.keep_history(history);
         }
         let has_path =
-            job.run().history.get().is_some_and(|it| begun_calls(&it.0).next().is_some());
+            job.run().history.get().is_some_and(|entry| begun_calls(&entry.0).next().is_some());
         if !has_path || job.is_caught_up() {
             return Ok(true);
         }
@@ -290,11 +290,11 @@ impl Turn {
             return Ok(true);
         };
         let is_idle = job.state(|state| state.working <= state.parked() + own_steps);
-        Ok(is_saved && is_idle && self.ask_to_stop(&Target::End, reason).await?)
+        Ok(is_saved && is_idle && self.request_stop(&Target::End, reason).await?)
     }
 
     /// Repeats a held request without keeping the lease, while no step can start. Returns whether it is allowed after all.
-    async fn ask_to_stop(&self, target: &Target, reason: String) -> Result<bool, Failure> {
+    async fn request_stop(&self, target: &Target, reason: String) -> Result<bool, Failure> {
         let job = &self.job;
         let decision = job.decide(target, false).await.inspect_err(|_| {
             // A heartbeat has overtaken the response.

@@ -127,8 +127,9 @@ impl RunState {
     /// The latest snooze, or else the earliest retry. It has the longest pause that any retry asks for.
     pub(super) fn next_retry(&self) -> Option<StepRetry> {
         let pauses = self.retries.values().map(|retry| retry.pauses).reduce(Pauses::longest)?;
-        let snooze = self.retries.values().filter(|it| it.is_snooze).max_by_key(|it| it.at);
-        let next = snooze.or_else(|| self.retries.values().min_by_key(|it| it.at))?;
+        let snooze =
+            self.retries.values().filter(|retry| retry.is_snooze).max_by_key(|retry| retry.at);
+        let next = snooze.or_else(|| self.retries.values().min_by_key(|retry| retry.at))?;
         Some(StepRetry { pauses, ..next.clone() })
     }
 }
@@ -202,7 +203,7 @@ impl Claimed {
         if let Some(state) = self.state(|state| state.restart.clone()) {
             self.in_turn(|turn| turn.restart(state)).await?;
         }
-        let is_release = ended.as_ref().is_err_and(|it| it.is_release);
+        let is_release = ended.as_ref().is_err_and(|failure| failure.is_release);
         // A release with unsaved outcomes would fail the job.
         while !self.in_turn(|mut turn| async move { turn.flush(true).await }).await? && is_release {
             sleep(RETRY_DELAY).await;
@@ -220,12 +221,14 @@ impl Claimed {
             return Vec::new();
         };
         let order = history.order.as_deref().unwrap_or_default();
-        let position = |key: &Key| order.iter().position(|it| it == key).unwrap_or(usize::MAX);
+        let position =
+            |key: &Key| order.iter().position(|entry| entry == key).unwrap_or(usize::MAX);
         let raised = failure.step_error().map(|error| error.step.as_str());
         self.state(|state| {
             let Some(last) = state.calls.last() else { return Vec::new() };
             // An earlier run may have got further than this one, and handled the error.
-            let called: BTreeSet<_> = state.calls.iter().map(|it| &it.key).collect();
+            let called: BTreeSet<_> =
+                state.calls.iter().map(|call_record| &call_record.key).collect();
             let is_open_wait = |(kind, name): &Key| {
                 let wait = history.waits.get(name).filter(|_| *kind == OutcomeKind::Wait);
                 wait.is_some_and(|wait| !wait.read && wait.children.is_none())

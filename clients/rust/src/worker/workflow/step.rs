@@ -35,7 +35,7 @@ type Outcome = Result<Box<RawValue>, SavedError>;
 
 /// Makes a panic the error of a step.
 fn caught<T>(call: impl FnOnce() -> T) -> Result<T, Failure> {
-    catch_unwind(AssertUnwindSafe(call)).map_err(|panic| Failure::of_panic(&*panic))
+    catch_unwind(AssertUnwindSafe(call)).map_err(|panic| Failure::from_panic(&*panic))
 }
 
 impl Claimed {
@@ -101,7 +101,7 @@ impl Claimed {
                         let mut doing = pin!(doing?);
                         let ended = poll_fn(|context| {
                             caught(|| doing.as_mut().poll(context))
-                                .unwrap_or_else(|it| Poll::Ready(Err(it)))
+                                .unwrap_or_else(|failure| Poll::Ready(Err(failure)))
                         });
                         Ok(self.encoded(name, &ended.await?))
                     }
@@ -111,8 +111,8 @@ impl Claimed {
         };
         let step = call.name.clone();
         call.deliver(outcome.is_err()).await;
-        let value = outcome.map_err(|it| {
-            StepError::failure(&format!("the step {name} failed"), &step, it.message)
+        let value = outcome.map_err(|error| {
+            StepError::failure(&format!("the step {name} failed"), &step, error.message)
         })?;
         serde_json::from_str(value.get()).map_err(|error| {
             self.abort(Failure::new(format!(
@@ -127,7 +127,8 @@ impl Claimed {
         name: &str,
         value: &T,
     ) -> Result<Box<RawValue>, Failure> {
-        let json = to_json(value).and_then(|it| serde_json::from_str::<T>(it.get()).map(|_| it));
+        let json =
+            to_json(value).and_then(|json| serde_json::from_str::<T>(json.get()).map(|_| json));
         json.map_err(|error| {
             self.misuse(format!("the value of {name} can't be saved as JSON: {error}"))
         })
@@ -146,14 +147,15 @@ impl Call<'_> {
         Doing: Future<Output = Result<Result<Box<RawValue>, Failure>, Failure>>,
     {
         let (job, (history, read_at)) = (self.job, self.job.history().await?);
-        if let Some(error) = failed.as_ref().filter(|it| it.attempt < max_attempts) {
+        if let Some(error) = failed.as_ref().filter(|error| error.attempt < max_attempts) {
             let at = *read_at + Duration::from_millis(error.retry_in_ms.unwrap_or(0));
             self.back_off(at, Some(&error.message), Pauses::default()).await?;
         }
         let mut has_started = false;
         loop {
-            let is_over =
-                |it: &mut SavedError| it.attempt >= max_attempts || job.state(|it| it.has_ended);
+            let is_over = |error: &mut SavedError| {
+                error.attempt >= max_attempts || job.state(|run| run.has_ended)
+            };
             if let Some(error) = failed.take_if(is_over) {
                 return self.save_final(error).await;
             }
@@ -199,9 +201,10 @@ impl Call<'_> {
             }
             let mut message = job.masked(&failure.error);
             message.truncate(message.floor_char_boundary(STEP_ERROR_BYTES_MAX));
-            let number = failed.map_or(0, |it| it.attempt) + 1;
+            let number = failed.map_or(0, |error| error.attempt) + 1;
             tracing::warn!(step = %self.name, attempt = number, error = message, "step failed");
-            let retry_in_ms = failure.retry_in.map(|it| milliseconds(it).min(WAIT_TIMEOUT_MS_MAX));
+            let retry_in_ms =
+                failure.retry_in.map(|retry_in| milliseconds(retry_in).min(WAIT_TIMEOUT_MS_MAX));
             let error = SavedError {
                 kind: "Failure".into(),
                 message,
@@ -245,7 +248,8 @@ impl Call<'_> {
         // The error is unsaved, so a release would lose the count of attempts.
         let at =
             after(Duration::from_millis(error.retry_in_ms.unwrap_or(500 << error.attempt.min(7))));
-        while Instant::now() < at && !self.job.is_draining() && !self.job.state(|it| it.has_ended) {
+        while Instant::now() < at && !self.job.is_draining() && !self.job.state(|run| run.has_ended)
+        {
             self.job.until(RETRY_DELAY.min(at - Instant::now()), |state| state.has_ended).await;
         }
         Ok(())
@@ -275,7 +279,7 @@ impl Call<'_> {
             if was_alone {
                 job.in_turn(move |mut turn| async move {
                     if turn.may_release().await?
-                        && turn.job.state(|it| is_alone(it) && !it.retries.is_empty())
+                        && turn.job.state(|run| is_alone(run) && !run.retries.is_empty())
                     {
                         turn.release(STOPPING, None).await?;
                     }
@@ -284,8 +288,10 @@ impl Call<'_> {
                 .await?;
             }
             let time = RETRY_DELAY.min(at - Instant::now());
-            job.until(time, |it| it.has_ended || it.error.is_some() || is_alone(it) != was_alone)
-                .await;
+            job.until(time, |run| {
+                run.has_ended || run.error.is_some() || is_alone(run) != was_alone
+            })
+            .await;
         }
         drop(idle);
         job.change(|state| drop(state.retries.remove(&self.name)));
@@ -312,7 +318,7 @@ impl Call<'_> {
                         Ok(turn.has_unsaved())
                     })
                     .await?;
-                if has_unsaved || Instant::now() >= deadline || job.state(|it| it.has_ended) {
+                if has_unsaved || Instant::now() >= deadline || job.state(|run| run.has_ended) {
                     break;
                 }
             }

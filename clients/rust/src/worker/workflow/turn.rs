@@ -123,7 +123,7 @@ impl Claimed {
                 Ok(response) => return Ok(Ok(response.value)),
                 Err(error) => error,
             };
-            if matches!(&error, ClientError::Api(it) if it.code == Code::StaleToken) {
+            if matches!(&error, ClientError::Api(api_error) if api_error.code == Code::StaleToken) {
                 tracing::warn!(%error, "lease lost; the function's further calls fail");
                 self.claimed.is_stale.store(true, Relaxed);
                 self.claimed.is_settled.store(true, Relaxed);
@@ -131,7 +131,7 @@ impl Claimed {
             self.check_held()?;
             // After `unauthorized`, the token's file may get another token.
             let may_pass =
-                error.may_be_answered_yet() || error.is_unauthorized() || is_of_proxy(&error);
+                error.may_still_get_response() || error.is_unauthorized() || is_of_proxy(&error);
             if is_full(&error) || !may_pass {
                 return Ok(Err(error));
             }
@@ -165,7 +165,8 @@ impl Claimed {
 }
 
 fn is_full(error: &ClientError) -> bool {
-    error.is_shortage() || matches!(error, ClientError::Api(it) if it.code == Code::QueueFull)
+    error.is_shortage()
+        || matches!(error, ClientError::Api(api_error) if api_error.code == Code::QueueFull)
 }
 
 impl Turn {
@@ -277,7 +278,7 @@ impl Turn {
     ) -> Result<Option<u64>, Failure> {
         let request = self.save_request(step, value, error);
         let saved = self.job.write(|| self.api().save(&request)).await?;
-        Ok(saved.map(|it| it.retry_in_ms.unwrap_or(0)))
+        Ok(saved.map(|response| response.retry_in_ms.unwrap_or(0)))
     }
 
     pub(super) fn save_request(
@@ -301,7 +302,7 @@ impl Turn {
         self.flush(false).await?;
         while let Some(at) = self
             .job
-            .state(|it| it.active_at.filter(|at| it.working == 0 && at.elapsed() < SETTLE_TIME))
+            .state(|run| run.active_at.filter(|at| run.working == 0 && at.elapsed() < SETTLE_TIME))
         {
             sleep_until(at + SETTLE_TIME).await;
         }
@@ -310,7 +311,7 @@ impl Turn {
         Ok(!self.has_unsaved()
             && self.job.state(|state| {
                 let is_due = state.held_back == 0
-                    && state.next_retry().is_some_and(|it| it.at <= Instant::now());
+                    && state.next_retry().is_some_and(|retry| retry.at <= Instant::now());
                 state.pending > 0 && state.working <= state.parked() && !is_due && !state.has_ended
             }))
     }
@@ -322,15 +323,17 @@ impl Turn {
         delay: Option<Duration>,
     ) -> Result<(), Failure> {
         let (retry, is_alone) =
-            self.job.state(|it| (it.next_retry(), it.held_back == 0 && it.open_wait.is_none()));
-        let until_retry =
-            retry.as_ref().filter(|it| is_alone || it.is_snooze).map(|it| ms_until(it.at));
+            self.job.state(|run| (run.next_retry(), run.held_back == 0 && run.open_wait.is_none()));
+        let until_retry = retry
+            .as_ref()
+            .filter(|retry| is_alone || retry.is_snooze)
+            .map(|retry| ms_until(retry.at));
         let pauses = retry.as_ref().map(|retry| retry.pauses).unwrap_or_default();
         self.send_release(ReleaseRequest {
             delay_ms: delay.map(milliseconds).or(until_retry),
             pause_share_ms: pauses.share_ms,
             pause_queue_ms: pauses.queue_ms,
-            reason: Some(retry.map_or_else(|| reason.to_owned(), |it| it.reason)),
+            reason: Some(retry.map_or_else(|| reason.to_owned(), |retry| retry.reason)),
             ..self.job.release()
         })
         .await

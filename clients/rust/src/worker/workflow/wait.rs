@@ -85,7 +85,7 @@ impl Claimed {
         if topics.is_empty() {
             return Err(self.misuse("a receive needs at least one topic"));
         }
-        let topics = topics.iter().map(|it| self.parse_name(it)).collect::<Result<_, _>>()?;
+        let topics = topics.iter().map(|topic| self.parse_name(topic)).collect::<Result<_, _>>()?;
         Ok(Awaited { topics, ..Awaited::within(timeout) })
     }
 
@@ -97,7 +97,7 @@ impl Claimed {
         let (call, history) = self.begin(OutcomeKind::Wait, name).await?;
         let (value, step) = (call.wait(history, awaited).await?, call.name.clone());
         call.deliver(false).await;
-        value.map(|it| serde_json::from_str(it.get())).transpose().map_err(|error| {
+        value.map(|value| serde_json::from_str(value.get())).transpose().map_err(|error| {
             StepError::failure(
                 &format!("the value of {name} has another type"),
                 &step,
@@ -157,23 +157,23 @@ impl Call<'_> {
     ) -> Result<Option<Box<RawValue>>, Failure> {
         let value_of =
             |status, value: &RawValue| (status == WaitStatus::Signalled).then(|| value.to_owned());
-        if let Some(earlier) = history.waits.get(&self.name).filter(|it| it.read) {
+        if let Some(earlier) = history.waits.get(&self.name).filter(|saved_wait| saved_wait.read) {
             return Ok(value_of(earlier.status, &earlier.value));
         }
         let (job, _idle) = (self.job, self.idle());
         while !job.state(|state| state.has_ended) {
             job.check_for_parked_steps();
-            let (name, asked, was_idle) =
-                (self.name.clone(), awaited.clone(), job.state(|it| it.working == 0));
-            if let Some(end) = job.in_turn(|turn| turn.ask(name, asked)).await? {
+            let (name, request, was_idle) =
+                (self.name.clone(), awaited.clone(), job.state(|run| run.working == 0));
+            if let Some(end) = job.in_turn(|turn| turn.send_request(name, request)).await? {
                 return Ok(value_of(end.status, &end.value));
             }
             let left = awaited
                 .deadline
                 .map_or(POLL_INTERVAL_MAX, |at| (at - Instant::now()).max(at.elapsed()));
             let interval = left.clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX);
-            job.until(interval, |it| {
-                it.has_ended || it.error.is_some() || (it.working == 0) != was_idle
+            job.until(interval, |run| {
+                run.has_ended || run.error.is_some() || (run.working == 0) != was_idle
             })
             .await;
         }
@@ -183,7 +183,7 @@ impl Call<'_> {
 
 impl Turn {
     /// Returns the end of a wait, or `None` if it lasts and the job can't be released.
-    async fn ask(
+    async fn send_request(
         mut self,
         name: StepName,
         awaited: Awaited,
@@ -195,7 +195,9 @@ impl Turn {
         let (retry, held_back) = job.state(|state| (state.next_retry(), state.held_back));
         // A wait would delay a step that is held back, can't pause a share or a queue, and may end before a snooze.
         let needs_release = held_back > 0
-            || retry.as_ref().is_some_and(|it| it.is_snooze || it.pauses.duration_ms() > 0);
+            || retry
+                .as_ref()
+                .is_some_and(|retry| retry.is_snooze || retry.pauses.duration_ms() > 0);
         let Awaited { deadline, sleep, topics, close } = awaited;
         let (work_id, timeout_ms) = (job.work_id.clone(), deadline.map(ms_until));
         let keeping = WaitRequest {
@@ -214,7 +216,7 @@ impl Turn {
         if may_release && !needs_release {
             let releasing = WaitRequest {
                 keep_lease: false,
-                wake_in_ms: retry.map(|it| ms_until(it.at)),
+                wake_in_ms: retry.map(|retry| ms_until(retry.at)),
                 ..keeping.clone()
             };
             response = job.write(|| job.api().wait(&releasing)).await?;
@@ -223,7 +225,7 @@ impl Turn {
         if response.is_none() {
             response = job.write(|| job.api().wait(&keeping)).await?;
         }
-        let end = response.filter(|it| it.status != WaitStatus::Waiting);
+        let end = response.filter(|response| response.status != WaitStatus::Waiting);
         if end.is_none() && may_release && (needs_release || job.is_draining()) {
             self.release(STOPPING, None).await?;
         }
@@ -278,7 +280,8 @@ impl Turn {
             // An earlier checkpoint may have been saved, although its response was lost.
             let ClientError::Api(refusal) = &error else { return Err(error.into()) };
             let saved = refusal.details.get("number").and_then(serde_json::Value::as_u64);
-            self.outbox.checkpoint_number = saved.filter(|it| *it + 1 != number).ok_or(error)?;
+            self.outbox.checkpoint_number =
+                saved.filter(|saved| *saved + 1 != number).ok_or(error)?;
         }
     }
 }

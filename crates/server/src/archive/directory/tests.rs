@@ -79,7 +79,7 @@ fn openings_that_a_stopping_process_cut_short_count_for_nothing() {
     let directory = parent.path().join("archive");
     fill(&directory);
     for _ in 0..5 {
-        note(&directory.join(OPENING)).unwrap();
+        mark_opening(&directory.join(OPENING)).unwrap();
         cancel_opening(&directory);
     }
     assert_eq!(reason_not_to_open(&directory), None);

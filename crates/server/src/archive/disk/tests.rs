@@ -98,9 +98,9 @@ impl DiskMeter for BlockingSpace {
 #[test]
 fn offers_return_at_once_while_the_writer_hangs_and_what_is_dropped_is_counted() {
     let parent = tempfile::tempdir().unwrap();
-    let (asked, is_asked) = sync_channel(1_000);
+    let (requested, is_asked) = sync_channel(1_000);
     let (response, responses) = sync_channel(1_000);
-    let space = Arc::new(BlockingSpace { asked, answers: Mutex::new(responses) });
+    let space = Arc::new(BlockingSpace { asked: requested, answers: Mutex::new(responses) });
     let archive = started(Options { space, jobs_max: u64::MAX, ..options(&parent) });
     let job = samples::departed(1);
     archive.offer(samples::offered(job.clone()));
@@ -282,7 +282,9 @@ fn erased_jobs_are_hidden_at_once_and_leave_the_files_with_a_compaction() {
     let is_in_files = |text: &str| {
         let files = fs::read_dir(parent.path().join("archive")).unwrap().flatten();
         let contents = files.filter_map(|file| fs::read(file.path()).ok());
-        contents.into_iter().any(|it| it.windows(text.len()).any(|part| part == text.as_bytes()))
+        contents
+            .into_iter()
+            .any(|content| content.windows(text.len()).any(|part| part == text.as_bytes()))
     };
     wait_for("the job on the disk", TIMEOUT, || is_in_files("job-555"));
 

@@ -47,10 +47,10 @@ fn a_job_keeps_its_share() {
 
 #[test]
 fn every_kind_of_job_comes_back_as_it_departed() {
-    let mut bench = QueueFixture::new();
-    for how in [JobState::Completed, JobState::Failed, JobState::Cancelled] {
-        let view = bench.depart("j", how, 100).view();
-        assert_eq!((view.state, view.lease.is_none()), (how, true));
+    let mut fixture = QueueFixture::new();
+    for state in [JobState::Completed, JobState::Failed, JobState::Cancelled] {
+        let view = fixture.depart("j", state, 100).view();
+        assert_eq!((view.state, view.lease.is_none()), (state, true));
         assert_eq!(decode(&encode(view.clone())), Ok(view));
     }
 }

@@ -91,7 +91,7 @@ impl BlockIndex {
     }
 
     /// The key of the block whose jobs are around this key, or include it.
-    pub(super) fn around(&self, key: Key) -> Option<Key> {
+    pub(super) fn enclosing_block_key(&self, key: Key) -> Option<Key> {
         let blocks = self.by_last_key.read().expect(UNPOISONED);
         let (last_key, block) = blocks.range(key..).next()?;
         (block.first_key <= key).then_some(*last_key)

@@ -75,7 +75,8 @@ impl Store {
         let mut jobs = Vec::new();
         let mut bytes = 0;
         let next = self.scan(*after, filter.order, is_wanted, |key, job, record| {
-            if let Some(view) = self.decode(record, job).filter(|it| filter.matches_archived(it)) {
+            if let Some(view) = self.decode(record, job).filter(|job| filter.matches_archived(job))
+            {
                 jobs.push((position_of(key), view));
                 bytes += job.entry.record_bytes;
             }
@@ -162,7 +163,7 @@ impl Store {
         };
 
         // A block has the key of its last job, which may lie beyond the range.
-        if let Some(key) = highest.and_then(|key| self.blocks.around(key))
+        if let Some(key) = highest.and_then(|key| self.blocks.enclosing_block_key(key))
             && !entries.iter().any(|(known, _)| **known == key)
             && let Some(heading) = self.order.get(key)?
         {

@@ -42,8 +42,8 @@ impl TestStore {
         Self::at(directory)
     }
 
-    fn ids(&self, wanted: &ArchiveQuery) -> Vec<String> {
-        let jobs = self.store.history(wanted, &ErasedJobs::default()).unwrap();
+    fn ids(&self, query: &ArchiveQuery) -> Vec<String> {
+        let jobs = self.store.history(query, &ErasedJobs::default()).unwrap();
         jobs.iter().map(|job| job.id.to_string()).collect()
     }
 
@@ -73,11 +73,11 @@ fn jobs_come_back_whole_the_last_to_depart_first_also_from_a_store_opened_again(
 
 #[test]
 fn a_history_shows_what_was_asked_for_and_no_more() {
-    let mut bench = QueueFixture::new();
+    let mut fixture = QueueFixture::new();
     let mut shelf = TestStore::new();
     let hows = [JobState::Completed, JobState::Failed, JobState::Completed, JobState::Cancelled];
-    for (number, how) in hows.into_iter().enumerate() {
-        let job = bench.depart(&number.to_string(), how, 1000);
+    for (number, state) in hows.into_iter().enumerate() {
+        let job = fixture.depart(&number.to_string(), state, 1000);
         shelf.put(&job);
     }
     let states = vec![JobState::Completed, JobState::Cancelled];
@@ -98,10 +98,10 @@ fn a_history_shows_what_was_asked_for_and_no_more() {
 // second time.
 #[test]
 fn jobs_that_depart_again_change_nothing_and_the_last_of_an_id_stays_the_last() {
-    let mut bench = QueueFixture::new();
-    let first = bench.depart("same", JobState::Failed, 10);
-    let other = bench.depart("other", JobState::Completed, 9000);
-    let last = bench.depart("same", JobState::Completed, 10);
+    let mut fixture = QueueFixture::new();
+    let first = fixture.depart("same", JobState::Failed, 10);
+    let other = fixture.depart("other", JobState::Completed, 9000);
+    let last = fixture.depart("same", JobState::Completed, 10);
     let mut shelf = TestStore::new();
     let jobs = [first, other, last];
     shelf.put_all(&jobs);
@@ -125,10 +125,10 @@ fn jobs_that_depart_again_change_nothing_and_the_last_of_an_id_stays_the_last() 
 
 #[test]
 fn the_first_to_depart_are_forgotten_first_and_nothing_of_them_stays() {
-    let mut bench = QueueFixture::new();
+    let mut fixture = QueueFixture::new();
     let mut shelf = TestStore::new();
     let jobs: Vec<_> =
-        ["a", "b", "a"].iter().map(|id| bench.depart(id, JobState::Failed, 9_000)).collect();
+        ["a", "b", "a"].iter().map(|id| fixture.depart(id, JobState::Failed, 9_000)).collect();
     shelf.put_all(&jobs);
     assert!(shelf.store.remove_first(&mut shelf.totals).unwrap());
     let found = shelf.store.find(&id_of("a")).unwrap();
@@ -168,8 +168,8 @@ fn the_files_take_a_small_multiple_of_the_records_however_long_jobs_come_and_go(
     if std::env::var_os("IS_ALONE").is_none() {
         let mut alone = std::process::Command::new(std::env::current_exe().unwrap());
         alone.args(["--include-ignored", "the_files_take_a_small_multiple"]).env("IS_ALONE", "1");
-        let said = String::from_utf8(alone.output().unwrap().stdout).unwrap();
-        return assert!(said.contains("ok. 1 passed"), "{said}");
+        let message = String::from_utf8(alone.output().unwrap().stdout).unwrap();
+        return assert!(message.contains("ok. 1 passed"), "{message}");
     }
     for (payload_bytes, block_jobs, jobs_max) in [(3_000, 1, 3_000), (300, 500, 20_000)] {
         let mut shelf = TestStore::new();

@@ -21,8 +21,8 @@ pub(super) async fn list(OperatorCall(call): OperatorCall) -> Result<Reply, Fail
     };
     let view = call.server.handle.read(consistency(query.freshness), call.hold, looked).await?;
     let records: Vec<_> = view.value;
-    let shown = records.iter().take(limit);
-    let calls: Vec<_> = shown.map(|(number, record)| present(*number, record)).collect();
+    let page = records.iter().take(limit);
+    let calls: Vec<_> = page.map(|(number, record)| present(*number, record)).collect();
     let next = calls.last().filter(|_| records.len() > limit).map(|last| last.number);
     let body = AuditResponse { count: calls.len(), calls, next, rev: view.rev };
     Ok(Reply::ok(&body).at(view.rev).seen(query.freshness))

@@ -12,9 +12,9 @@ use state::{
 };
 use tokio::task::yield_now;
 use wire::{
-    ApiError, BulkAmong, BulkDeed, BulkDone, BulkRequest, BulkResponse, BulkSummary, ChangeRequest,
-    ChangeResponse, CountQuery, CountResponse, Cursor, ErrorGroup, ErrorGroupId, ErrorsResponse,
-    ListQuery, StateCounts,
+    ApiError, BulkRequest, BulkResponse, BulkSelection, BulkStatus, BulkSummary, BulkVerb,
+    ChangeRequest, ChangeResponse, CountQuery, CountResponse, Cursor, ErrorGroup, ErrorGroupId,
+    ErrorsResponse, ListQuery, StateCounts,
 };
 
 use super::{erase, list};
@@ -55,26 +55,27 @@ pub(super) async fn change(mut call: Call) -> Result<Reply, Failure> {
         }))
     };
     let (done, rev) = call.operate(request.request_id, action).await?;
-    let (status, duplicate) = (BulkDone::Changed, done.duplicate);
+    let (status, duplicate) = (BulkStatus::Changed, done.duplicate);
     let body = ChangeResponse { status, work_id: job, duplicate, rev };
     Ok(Reply::ok(&body).at(rev))
 }
 
 pub(super) async fn bulk(mut call: Call) -> Result<Reply, Failure> {
-    let (mut among, retrying) = BulkAmong::parse_with_retrying(&call.body_alone()?)?;
+    let (mut among, retrying) = BulkSelection::parse_with_retrying(&call.body_alone()?)?;
     let request_id = among.request.request_id.take();
     // A retry sends the same request, even if its filter now finds other jobs.
-    let mut asked = serde_json::to_string(&among).expect("plain data serializes");
-    asked.extend(retrying.map(|it| format!(" retrying={it}")));
-    let BulkAmong { request, work_ids } = among;
+    let mut filter_text = serde_json::to_string(&among).expect("plain data serializes");
+    filter_text.extend(retrying.map(|retrying| format!(" retrying={retrying}")));
+    let BulkSelection { request, work_ids } = among;
     call.filters_within(request.filter.queue.as_ref())?;
-    let filter = Filter { reach: call.reach(), ..filter_of(&request, work_ids) }.retrying(retrying);
+    let filter = Filter { restriction: call.restriction(), ..filter_of(&request, work_ids) }
+        .retrying(retrying);
 
-    let discards_more = request.deed == BulkDeed::Discard
+    let discards_more = request.deed == BulkVerb::Discard
         && filter.states.iter().any(|state| *state != JobState::Failed);
     let has_archives = request.filter.past.archived.unwrap_or(discards_more);
     if discards_more || has_archives {
-        call.must_follow(Version::TENTH).await?;
+        call.require_log_version(Version::TENTH).await?;
     }
     let has_archives = has_archives && filter.may_match_archived();
 
@@ -82,11 +83,11 @@ pub(super) async fn bulk(mut call: Call) -> Result<Reply, Failure> {
         _ if request.summary => summarize(&call, &request, filter, has_archives).await?,
         Some(Cursor::Archive(position)) if has_archives => {
             let after = ArchivePosition(position);
-            in_archives(&call, &request, &filter, after, (request_id, asked)).await?
+            in_archives(&call, &request, &filter, after, (request_id, filter_text)).await?
         }
         Some(Cursor::Archive(_)) => return Err(foreign_cursor().into()),
         Some(Cursor::Job(_)) | None => {
-            let mut body = in_state(&call, request, filter, (request_id, asked)).await?;
+            let mut body = in_state(&call, request, filter, (request_id, filter_text)).await?;
             if has_archives && body.next.is_none() {
                 body.next = Some(Cursor::Archive(erase::START.0).to_string());
             }
@@ -140,7 +141,7 @@ async fn in_archives(
     request: &BulkRequest,
     filter: &Filter,
     after: ArchivePosition,
-    (request_id, asked): (Option<RequestId>, String),
+    (request_id, filter_text): (Option<RequestId>, String),
 ) -> Result<BulkResponse, Failure> {
     let rev = call.rev_after(&[]).await?;
     let limit = request.limit.min(JOBS_AT_ONCE) as usize;
@@ -157,7 +158,7 @@ async fn in_archives(
     }
 
     let has_found_jobs = !found.jobs.is_empty();
-    let erase = EraseArchived { asked: asked.into(), jobs: found.jobs };
+    let erase = EraseArchived { filter_text: filter_text.into(), jobs: found.jobs };
     let (done, rev) = call.operate(request_id, Action::EraseArchived(Box::new(erase))).await?;
     // A repeat erases nothing, and has found the jobs after those of the first call. The next call must find them again.
     if done.duplicate && has_found_jobs {
@@ -171,7 +172,7 @@ async fn in_state(
     call: &Call,
     request: BulkRequest,
     mut filter: Filter,
-    (request_id, asked): (Option<RequestId>, String),
+    (request_id, filter_text): (Option<RequestId>, String),
 ) -> Result<BulkResponse, Failure> {
     let (action, _) = action_of(&request);
     let after = match request.after {
@@ -192,9 +193,9 @@ async fn in_state(
         });
     }
 
-    let mut steps = MultiEntryCall::new(call, request_id, &asked)?;
+    let mut steps = MultiEntryCall::new(call, request_id, &filter_text)?;
     let on = BulkCommand {
-        asked: asked.into(),
+        filter_text: filter_text.into(),
         jobs: Vec::new(),
         states: filter.states.clone(),
         action,
@@ -203,7 +204,7 @@ async fn in_state(
     };
     let (mut plan, matched) = (plan_of(&on, &found), found.jobs.len() as u64);
     let (done, rev) = loop {
-        if let Some(done) = steps.carry_out(plan).await? {
+        if let Some(done) = steps.execute_plan(plan).await? {
             break done;
         }
         let left = limit.saturating_sub(usize::try_from(steps.count()).unwrap_or(usize::MAX));
@@ -216,7 +217,7 @@ async fn in_state(
         } else {
             found = find(call, &mut filter, (&on.action, false), after, left)
                 .await
-                .map_err(|it| steps.failed(it))?;
+                .map_err(|failure| steps.failed(failure))?;
             plan = plan_of(&on, &found);
         }
     };
@@ -284,14 +285,19 @@ fn plan_of(on: &BulkCommand, found: &SearchResult) -> StepPlan {
     let bytes = if let BulkAction::Change(change) = &on.action { bytes_of(change) } else { 0 };
     let cost = |dependencies| JobActionCost { bytes, dependencies };
     let cut = steps::cut(found.jobs.iter().map(|(job, dependencies)| (*job, cost(*dependencies))));
-    let step = |position: usize, asked: &Arc<str>| {
+    let step = |position: usize, filter_text: &Arc<str>| {
         let jobs = cut[position].clone();
         let next = if position + 1 == cut.len() { found.next } else { jobs.last().copied() };
-        Action::OnJobs(Box::new(BulkCommand { asked: Arc::clone(asked), jobs, next, ..on.clone() }))
+        Action::Bulk(Box::new(BulkCommand {
+            filter_text: Arc::clone(filter_text),
+            jobs,
+            next,
+            ..on.clone()
+        }))
     };
     // The request id of a step already depends on the request, whose text has the payload a second time.
     let steps = (0..cut.len()).map(|position| vec![step(position, &Arc::default())]).collect();
-    StepPlan { whole: step(0, &on.asked), steps }
+    StepPlan { whole: step(0, &on.filter_text), steps }
 }
 
 /// The number of dependencies that an action on this job looks at.
@@ -317,7 +323,9 @@ fn is_skipped(state: &State, action: &BulkAction, job: &JobId) -> bool {
         _ => return false,
     };
     state.retry_hazard(job).is_some_and(|hazard| hazard != RetryHazard::Completed)
-        || state.can_retry(job, dependencies).is_err_and(|it| !matches!(it, Rejection::Full { .. }))
+        || state
+            .can_retry(job, dependencies)
+            .is_err_and(|rejection| !matches!(rejection, Rejection::Full { .. }))
 }
 
 /// The bytes that a change writes into each job.
@@ -327,19 +335,19 @@ fn bytes_of(change: &JobChange) -> usize {
     change.payload.as_ref().map_or(0, |payload| payload.bytes.len()) + tags.sum::<usize>()
 }
 
-fn action_of(request: &BulkRequest) -> (BulkAction, BulkDone) {
+fn action_of(request: &BulkRequest) -> (BulkAction, BulkStatus) {
     let change = || request.change.clone().map(command::job_change).unwrap_or_default();
     match request.deed {
-        BulkDeed::Retry if request.ignore_dependencies => {
-            (BulkAction::RetryIgnoringDependencies, BulkDone::Retried)
+        BulkVerb::Retry if request.ignore_dependencies => {
+            (BulkAction::RetryIgnoringDependencies, BulkStatus::Retried)
         }
-        BulkDeed::Retry => (BulkAction::Retry, BulkDone::Retried),
-        BulkDeed::Cancel => (BulkAction::Cancel, BulkDone::Cancelled),
-        BulkDeed::Discard => (BulkAction::Discard, BulkDone::Discarded),
-        BulkDeed::Change if request.change.as_ref().is_some_and(|it| it.back) => {
-            (BulkAction::MoveBack, BulkDone::Changed)
+        BulkVerb::Retry => (BulkAction::Retry, BulkStatus::Retried),
+        BulkVerb::Cancel => (BulkAction::Cancel, BulkStatus::Cancelled),
+        BulkVerb::Discard => (BulkAction::Discard, BulkStatus::Discarded),
+        BulkVerb::Change if request.change.as_ref().is_some_and(|job_changes| job_changes.back) => {
+            (BulkAction::MoveBack, BulkStatus::Changed)
         }
-        BulkDeed::Change => (BulkAction::Change(change()), BulkDone::Changed),
+        BulkVerb::Change => (BulkAction::Change(change()), BulkStatus::Changed),
     }
 }
 
@@ -381,7 +389,8 @@ async fn find(
                 }
             }
             let is_refused = |(number, id): &(JobNumber, JobId)| {
-                is_skipped(state, action, id) || state.reaches_beyond(filter, *number, action)
+                is_skipped(state, action, id)
+                    || state.affects_foreign_queue(filter, *number, action)
             };
             let jobs = found.iter().filter_map(|number| Some((*number, state.id_of(*number)?)));
             let (skipped, jobs): (Vec<_>, Vec<_>) = jobs.partition(|job| is_dry && is_refused(job));
@@ -436,7 +445,8 @@ pub(super) async fn count(call: Call) -> Result<Reply, Failure> {
     call.filters_within(query.queue.as_ref())?;
     let (freshness, mut states) = (query.freshness, StateCounts::new());
     let has_archive = query.past.archived == Some(true);
-    let filter = Filter { reach: call.reach(), ..command::filter(query) }.retrying(retrying);
+    let filter =
+        Filter { restriction: call.restriction(), ..command::filter(query) }.retrying(retrying);
     let rev = scan_all(&call, consistency(freshness), filter.clone(), |state, filter, after| {
         state.count(filter, after, &mut states)
     });
@@ -467,7 +477,7 @@ pub(super) async fn errors(call: Call) -> Result<Reply, Failure> {
         ..query
     };
     let (mut groups, mut count) = (ErrorGroups::new(), 0);
-    let filter = Filter { reach: call.reach(), ..command::filter(query) };
+    let filter = Filter { restriction: call.restriction(), ..command::filter(query) };
     let rev = scan_all(&call, consistency(freshness), filter, |state, filter, after| {
         let page = state.errors(filter, after);
         for (id, group) in page.groups {
@@ -495,7 +505,7 @@ const LEASE_ENDED: &str = "the lease ran out: nothing was heard from the worker"
 fn error_group(call: &Call, group: state::ErrorGroup) -> ErrorGroup {
     let in_full = |error: String| match &*error {
         LEASE_ENDED => error + ", or its time limit was reached",
-        _ => call.shown_error(&error).to_owned(),
+        _ => call.redact_error(&error).to_owned(),
     };
     ErrorGroup {
         id: ErrorGroupId(group.id),

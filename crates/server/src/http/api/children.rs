@@ -35,7 +35,7 @@ const ROW_BYTES: usize = 100;
 pub(super) async fn add(mut call: Call) -> Result<Reply, Failure> {
     let AddChildrenRequest { work_id, token, name, total, digest, offset, items, queue } =
         AddChildrenRequest::parse(&call.body_alone()?)?;
-    call.caller.must_have(if token.is_some() { CLAIM } else { ADD })?;
+    call.caller.require_scope(if token.is_some() { CLAIM } else { ADD })?;
     let name =
         name.unwrap_or_else(|| StepName::parse(SET_NAME_DEFAULT).expect("the constant is a name"));
     let queue =
@@ -51,13 +51,13 @@ pub(super) async fn add(mut call: Call) -> Result<Reply, Failure> {
         add: command::with_conditions(jobs.collect::<Result<_, _>>()?),
     };
     if let Some(token) = token {
-        inheritance(&call, &work_id, token).await?.pass_to(&mut page.add);
+        inheritance(&call, &work_id, token).await?.apply_to(&mut page.add);
     }
 
     // A full queue would have the same items replicated again and again. With one too many, the rules still see a partial page.
     let capacity = |state: &State| state.page_capacity(&page);
     let capacity = call.server.handle.read(Consistency::Stale, call.hold, capacity).await;
-    if let Some(capacity) = capacity.ok().and_then(|it| it.value) {
+    if let Some(capacity) = capacity.ok().and_then(|revision| revision.value) {
         page.add.jobs.truncate(capacity + 1);
         page.add.conditions.truncate(capacity + 1);
     }
@@ -100,12 +100,12 @@ pub(super) async fn list(call: Call) -> Result<Reply, Failure> {
     let work_id = call.named("work_id", JobId::parse)?;
     let query = ChildrenQuery::parse(call.query.as_deref())?;
     if query.token.is_none() {
-        call.caller.must_have(READ)?;
+        call.caller.require_scope(READ)?;
     }
     let look = |state: &State| {
-        state.outline(&work_id).filter(|job| call.sees(job.queue.as_ref()))?;
-        let holding = query.token.map(|token| LeaseRef { job: work_id.clone(), token });
-        Some(holding.map_or(Ok(()), |it| state.check_lease(&it)).map(|()| {
+        state.outline(&work_id).filter(|job| call.may_see_queue(job.queue.as_ref()))?;
+        let lease = query.token.map(|token| LeaseRef { job: work_id.clone(), token });
+        Some(lease.map_or(Ok(()), |lease| state.check_lease(&lease)).map(|()| {
             let set = state.children(&work_id)?.set(query.name.as_ref())?;
             Some((
                 set.name.clone(),
@@ -118,7 +118,9 @@ pub(super) async fn list(call: Call) -> Result<Reply, Failure> {
     let ValueAtRevision { value, rev } =
         call.server.handle.read(Consistency::Linearizable, call.hold, look).await?;
     let missing = |error: ApiError| Failure { rev: Some(rev), ..error.into() };
-    let set = value.ok_or_else(|| missing(no_job(&work_id)))?.map_err(|it| refused(it, rev))?;
+    let set = value
+        .ok_or_else(|| missing(no_job(&work_id)))?
+        .map_err(|rejection| refused(rejection, rev))?;
     let (name, counts, digest, (rows, next)) =
         set.ok_or_else(|| missing(no_set(&work_id, query.name.as_ref())))?;
     let items = rows.into_iter().map(row).collect();
@@ -138,7 +140,9 @@ fn no_set(id: &JobId, name: Option<&StepName>) -> ApiError {
 /// The rows that a query asks for, and the index to continue after.
 fn page(call: &Call, set: &SetView<'_>, query: &ChildrenQuery) -> (Vec<RowView>, Option<u32>) {
     let is_wanted = |end| query.states.is_empty() || query.states.contains(&ChildState::from(end));
-    if !ChildState::ALL.iter().any(|state| is_wanted(state.end()) && set.counts.of(state.end()) > 0)
+    if !ChildState::ALL
+        .iter()
+        .any(|state| is_wanted(state.end()) && set.counts.count_for(state.end()) > 0)
     {
         return (Vec::new(), None);
     }
@@ -172,7 +176,7 @@ pub(super) fn wait_value(call: &Call, set: &SetView<'_>) -> ChildrenValue {
 
 /// An evicted row says no more than the counts do.
 fn is_visible(call: &Call, row: &RowView) -> bool {
-    row.job.as_ref().is_none_or(|(_, queue)| call.sees(Some(queue)))
+    row.job.as_ref().is_none_or(|(_, queue)| call.may_see_queue(Some(queue)))
 }
 
 fn outcome_bytes(row: &RowView) -> usize {

@@ -17,14 +17,14 @@ pub(super) async fn claim(call: Call) -> Result<Reply, Failure> {
     let got = claimed(call, ClaimKind::One).await?;
     let work = got.work.into_iter().next();
     let body = ClaimResponse { status: status(work.is_some()), work, rev: got.rev };
-    Ok(got.delivery.carried_by(Reply::ok(&body).at(got.rev)))
+    Ok(got.delivery.attach_to(Reply::ok(&body).at(got.rev)))
 }
 
 pub(super) async fn claim_batch(call: Call) -> Result<Reply, Failure> {
     let got = claimed(call, ClaimKind::Batch).await?;
     let (count, items) = (got.work.len(), got.work);
     let body = ClaimBatchResponse { status: status(count > 0), count, items, rev: got.rev };
-    Ok(got.delivery.carried_by(Reply::ok(&body).at(got.rev)))
+    Ok(got.delivery.attach_to(Reply::ok(&body).at(got.rev)))
 }
 
 fn status(is_something: bool) -> Done {
@@ -42,7 +42,7 @@ struct ClaimedJobs {
 struct JobDeliveryGuard(Option<(Arc<Activity>, UndeliveredJobs)>);
 
 impl JobDeliveryGuard {
-    fn carried_by(self, response: Reply) -> Reply {
+    fn attach_to(self, response: Reply) -> Reply {
         match self.0 {
             Some((activity, grants)) => response.delivering(activity, grants),
             None => response,
@@ -62,7 +62,7 @@ async fn claimed(mut call: Call, kind: ClaimKind) -> Result<ClaimedJobs, Failure
     let request_id = named.unwrap_or_else(|| call.fresh_request_id());
     let wants_dependencies = request.dependencies;
     let claim = command::claim(request, kind, request_id);
-    call.must_follow(Version::OLDEST_SERVED).await?;
+    call.require_log_version(Version::OLDEST_SERVED).await?;
     // Granted jobs are always sent, however much memory the response takes. So the memory limit is checked before the
     // claim.
     call.activity.check_capacity(call.caller.id())?;
@@ -76,10 +76,10 @@ async fn claimed(mut call: Call, kind: ClaimKind) -> Result<ClaimedJobs, Failure
     let (claimed, rev) = accepted(outcome, SingleOrBatch::Alone, present::claimed)?;
     // From here on no granted job gets lost: clients that named the request repeat it, and for all others the jobs are
     // released.
-    let grants = is_ours.then(|| UndeliveredJobs::new(handle.clone(), holdings(&claimed)));
+    let grants = is_ours.then(|| UndeliveredJobs::new(handle.clone(), leases_of(&claimed)));
     let mut known = None;
     if wants_dependencies {
-        known = Some(Box::pin(dependencies::of_claimed(&call, &claimed)).await?);
+        known = Some(Box::pin(dependencies::dependencies_of_claimed(&call, &claimed)).await?);
     }
     let delivery = grants.map(|grants| (call.activity, grants));
     let mut work: Vec<Work> = claimed.into_iter().map(present::work).collect();
@@ -100,8 +100,8 @@ pub(super) struct NextJobs {
 
 impl NextJobs {
     /// Sends the jobs with this response.
-    pub(super) fn carried_by(self, response: Reply) -> Reply {
-        self.delivery.carried_by(response)
+    pub(super) fn attach_to(self, response: Reply) -> Reply {
+        self.delivery.attach_to(response)
     }
 }
 
@@ -124,16 +124,16 @@ pub(super) async fn end_and_claim(
     if ends.is_empty() || !can_claim || call.activity.check_capacity(call.caller.id()).is_err() {
         return Ok((Box::pin(call.submit(ends)).await?, NextJobs::default()));
     }
-    call.must_follow(Version::OLDEST_SERVED).await?;
-    let ends = call.within(ends)?;
+    call.require_log_version(Version::OLDEST_SERVED).await?;
+    let ends = call.restrict(ends)?;
     let ended = handle.end_and_claim(ends, claim, call.hold, is_named).await;
     let (outcomes, claimed, rev) = ended.map_err(|error| refusal(handle, error))?;
     if claimed.is_empty() {
-        call.server.turns.note_idle_worker();
+        call.server.turns.record_idle_worker();
     }
-    let grants = (!is_named).then(|| UndeliveredJobs::new(handle.clone(), holdings(&claimed)));
+    let grants = (!is_named).then(|| UndeliveredJobs::new(handle.clone(), leases_of(&claimed)));
     let known = if wants_dependencies && !claimed.is_empty() {
-        Box::pin(dependencies::of_claimed(call, &claimed)).await
+        Box::pin(dependencies::dependencies_of_claimed(call, &claimed)).await
     } else {
         Ok(BTreeMap::new())
     };
@@ -149,7 +149,7 @@ pub(super) async fn end_and_claim(
     Ok((outcomes, NextJobs { work, rev, delivery }))
 }
 
-fn holdings(claimed: &[ClaimedJob]) -> Vec<LeaseRef> {
+fn leases_of(claimed: &[ClaimedJob]) -> Vec<LeaseRef> {
     let granted = claimed.iter().filter_map(|claimed| match claimed {
         ClaimedJob::Granted(grant) => Some(LeaseRef { job: grant.job.clone(), token: grant.token }),
         ClaimedJob::Lost { .. } => None,

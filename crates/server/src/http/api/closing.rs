@@ -61,7 +61,7 @@ fn check(lockout: &InsecureAccessReport) -> Result<(), ApiError> {
             nodes.join(", ")
         );
     }
-    let callers: Vec<_> = lockout.callers.values().map(shown).collect();
+    let callers: Vec<_> = lockout.callers.values().map(describe_caller).collect();
     if !callers.is_empty() {
         let and = if nodes.is_empty() { "" } else { " And" };
         let more = callers.len().saturating_sub(NAMED_MAX);
@@ -90,7 +90,7 @@ fn check(lockout: &InsecureAccessReport) -> Result<(), ApiError> {
     Err(error.with("callers", callers).with("restarted", restarted))
 }
 
-fn shown(caller: &InsecureCaller) -> String {
+fn describe_caller(caller: &InsecureCaller) -> String {
     let lacks = match (caller.has_token, caller.is_encrypted) {
         (false, _) => "without an access token",
         (true, _) => "unencrypted",

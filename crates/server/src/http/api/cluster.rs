@@ -69,22 +69,22 @@ pub(super) struct CallWithScopes {
 }
 
 impl FromRequest for CallWithScopes {
-    async fn of(arrival: AdmittedRequest) -> Result<Self, Failure> {
+    async fn from_request(arrival: AdmittedRequest) -> Result<Self, Failure> {
         use Scope::{Add, Admin, Backup, Claim, Manage, Metrics, Read, Work};
         let caller = &arrival.caller;
         let has = |scope: &Scope| match scope {
-            Add | Claim => caller.must_have(&[*scope, Work]).is_ok(),
-            Read | Manage | Work | Metrics => caller.must_have(&[*scope]).is_ok(),
+            Add | Claim => caller.require_scope(&[*scope, Work]).is_ok(),
+            Read | Manage | Work | Metrics => caller.require_scope(&[*scope]).is_ok(),
             Backup => caller.may_back_up(),
             Admin => {
-                let is_in_reach =
-                    caller.reach == AllowedAdminOrigin::Everywhere || check_local(&arrival).is_ok();
-                is_in_reach && caller.must_have(&[Admin]).is_ok()
+                let is_in_reach = caller.admin_origin == AllowedAdminOrigin::Everywhere
+                    || check_local(&arrival).is_ok();
+                is_in_reach && caller.require_scope(&[Admin]).is_ok()
             }
         };
         let scopes =
             [Read, Add, Claim, Manage, Work, Admin, Backup].into_iter().filter(has).collect();
-        Ok(Self { call: Call::of(arrival).await?, scopes })
+        Ok(Self { call: Call::from_request(arrival).await?, scopes })
     }
 }
 
@@ -95,11 +95,11 @@ pub(super) async fn status(
     let (mut work, rev) = read::totals(&call, Consistency::Stale, read::QUEUES_A_READ).await?;
     let mut overview = call.server.overview();
     if call.limits().is_some() {
-        confine(&call, &mut overview, work.leader_id.is_some());
+        keep_visible_problems(&call, &mut overview, work.leader_id.is_some());
     }
     work.queue_count = Some(work.queues.len());
     if let Some(most) = query.queues {
-        work.queues = neediest(work.queues, most, &overview.troubles);
+        work.queues = neediest(work.queues, most, &overview.problems);
     }
     let status = call.server.handle.status();
     let raft = status.raft;
@@ -130,7 +130,7 @@ pub(super) async fn status(
         summary: overview.summary,
         scopes: scopes.into_iter().map(|scope| scope.as_str().to_owned()).collect(),
         token_queues: Vec::new(),
-        troubles: overview.troubles.into_iter().map(trouble).collect(),
+        troubles: overview.problems.into_iter().map(problem_to_wire).collect(),
         work,
     };
 
@@ -151,18 +151,19 @@ pub(super) async fn status(
 }
 
 /// Keeps only the problems that are about one of the caller's queues. The texts of the others may name any queue or token.
-fn confine(call: &Call, overview: &mut node::Overview, has_leader: bool) {
+fn keep_visible_problems(call: &Call, overview: &mut node::Overview, has_leader: bool) {
     use ProblemCode::{DeadLetters, JobsFailing, QueueOverfull, QueueUnattended};
 
     let is_critical =
-        overview.troubles.iter().any(|problem| problem.severity == Severity::Critical);
-    overview.troubles = call.server.handle.problems_of_queues(|queue| call.sees(Some(queue)));
-    overview.troubles.retain(|problem| {
+        overview.problems.iter().any(|problem| problem.severity == Severity::Critical);
+    overview.problems =
+        call.server.handle.problems_of_queues(|queue| call.may_see_queue(Some(queue)));
+    overview.problems.retain(|problem| {
         matches!(problem.code, DeadLetters | JobsFailing | QueueOverfull | QueueUnattended)
-            && call.sees(QueueName::parse(&problem.subject).ok().as_ref())
+            && call.may_see_queue(QueueName::parse(&problem.subject).ok().as_ref())
     });
 
-    let headline = match overview.troubles.first() {
+    let headline = match overview.problems.first() {
         _ if !has_leader => "No leader",
         _ if is_critical => "Some requests fail; ask the cluster's operator",
         Some(first) => first.headline.as_str(),
@@ -176,12 +177,13 @@ fn confine(call: &Call, overview: &mut node::Overview, has_leader: bool) {
 fn neediest(
     queues: BTreeMap<QueueName, QueueStatus>,
     most: usize,
-    troubles: &[node::Problem],
+    problems: &[node::Problem],
 ) -> BTreeMap<QueueName, QueueStatus> {
     use ProblemCode::{DeadLetters, JobsFailing, QueueUnattended};
-    let of_queues =
-        troubles.iter().filter(|it| matches!(it.code, DeadLetters | JobsFailing | QueueUnattended));
-    let subjects: Vec<&str> = of_queues.map(|trouble| trouble.subject.as_str()).collect();
+    let of_queues = problems
+        .iter()
+        .filter(|problem| matches!(problem.code, DeadLetters | JobsFailing | QueueUnattended));
+    let subjects: Vec<&str> = of_queues.map(|problem| problem.subject.as_str()).collect();
     let mut queues: Vec<_> = queues.into_iter().collect();
     queues.sort_by_cached_key(|(name, queue)| {
         let count = |state| queue.by_state.get(&state).copied().unwrap_or(0);
@@ -226,15 +228,15 @@ fn archive(status: node::ArchiveStatus) -> wire::ArchiveStatus {
     }
 }
 
-fn trouble(trouble: node::Problem) -> wire::Problem {
+fn problem_to_wire(problem: node::Problem) -> wire::Problem {
     wire::Problem {
-        code: trouble.code.as_str().to_owned(),
-        severity: trouble.severity.as_str().to_owned(),
-        subject: trouble.subject,
-        headline: trouble.headline,
-        since_at_ms: trouble.since.map(|since| since.0),
-        text: trouble.text,
-        mend: trouble.mend,
+        code: problem.code.as_str().to_owned(),
+        severity: problem.severity.as_str().to_owned(),
+        subject: problem.subject,
+        headline: problem.headline,
+        since_at_ms: problem.since.map(|since| since.0),
+        text: problem.text,
+        mend: problem.remedy,
     }
 }
 

@@ -40,9 +40,9 @@ pub(super) struct PageRequest {
 }
 
 impl FromRequest for PageRequest {
-    async fn of(arrival: AdmittedRequest) -> Result<Self, Failure> {
+    async fn from_request(arrival: AdmittedRequest) -> Result<Self, Failure> {
         let is_through_proxy = is_through_proxy(&arrival.request);
-        let (headers, call) = <(HeaderMap, Call)>::of(arrival).await?;
+        let (headers, call) = <(HeaderMap, Call)>::from_request(arrival).await?;
         Ok(Self { headers, is_through_proxy, call })
     }
 }

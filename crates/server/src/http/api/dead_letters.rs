@@ -24,7 +24,7 @@ pub(super) async fn set(mut call: Call) -> Result<Reply, Failure> {
         jobs_max: new_limit(request.max_jobs),
         bytes_max: new_limit(request.max_bytes),
     };
-    call.operate(request.request_id, Action::BoundDeadLetters(bound)).await?;
+    call.operate(request.request_id, Action::SetDeadLetterLimits(bound)).await?;
     let seen = State::dead_letters;
     let view = call.server.handle.read(Consistency::Linearizable, call.hold, seen).await?;
     Ok(Reply::ok(&response(view.value, view.rev)).at(view.rev))
@@ -41,7 +41,7 @@ fn new_limit(setting: Patch<u64>) -> Option<u64> {
 
 fn response(view: DeadLettersView, rev: Rev) -> DeadLettersResponse {
     let DeadLettersView { bounds, jobs, bytes, dropped } = view;
-    let shown = |limit: u64| (limit != LIMIT_MAX).then_some(limit);
-    let (max_jobs, max_bytes) = (shown(bounds.jobs_max), shown(bounds.bytes_max));
+    let display = |limit: u64| (limit != LIMIT_MAX).then_some(limit);
+    let (max_jobs, max_bytes) = (display(bounds.jobs_max), display(bounds.bytes_max));
     DeadLettersResponse { max_jobs, max_bytes, jobs, bytes, dropped, rev }
 }

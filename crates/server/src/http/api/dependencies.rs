@@ -61,7 +61,7 @@ impl Gone {
 }
 
 /// The dependencies of the claimed jobs, as far as the caller may see them.
-pub(super) async fn of_claimed(
+pub(super) async fn dependencies_of_claimed(
     call: &Call,
     claimed: &[ClaimedJob],
 ) -> Result<BTreeMap<JobId, Vec<Dependency>>, Unavailable> {
@@ -73,12 +73,12 @@ pub(super) async fn of_claimed(
         // The caller knows the ids in the payload anyway. Python needs them to recognize the results among a task's arguments.
         let in_payload = OnceLock::new();
         let may_name = |id: &JobId| {
-            call.sees(None)
+            call.may_see_queue(None)
                 || in_payload.get_or_init(|| texts_in(grant)).contains(id.as_str().as_bytes())
         };
         for known in known {
             let (view, is_removed) = match complete(call, known, deadline).await {
-                Ok(found) if call.sees(found.0.queue.as_ref()) => found,
+                Ok(found) if call.may_see_queue(found.0.queue.as_ref()) => found,
                 Ok(_) => continue,
                 Err(gone) => {
                     dependencies.extend(gone.is_required.then(|| gone.listed(call, may_name)));
@@ -116,7 +116,13 @@ fn grants(claimed: &[ClaimedJob]) -> Vec<&Grant> {
 
 /// The parts of a job's payload between quotation marks.
 fn texts_in(grant: &Grant) -> BTreeSet<&[u8]> {
-    grant.payload.bytes.here().into_iter().flat_map(|it| it.split(|byte| *byte == b'"')).collect()
+    grant
+        .payload
+        .bytes
+        .inline_bytes()
+        .into_iter()
+        .flat_map(|bytes| bytes.split(|byte| *byte == b'"'))
+        .collect()
 }
 
 /// The dependencies of each granted job.
@@ -152,7 +158,7 @@ fn known_in(call: &Call, state: &State, job: &JobId) -> Vec<Known> {
         }
         let is_removed = view.state == JobState::Completed
             && view.result.is_none()
-            && state.outline(&view.id).is_some_and(|it| it.finished_at.is_none());
+            && state.outline(&view.id).is_some_and(|job_outline| job_outline.finished_at.is_none());
         if is_removed { Known::WithoutResult(view) } else { Known::Whole(view) }
     };
     let views = state.dependencies(job).unwrap_or_default();
@@ -162,12 +168,13 @@ fn known_in(call: &Call, state: &State, job: &JobId) -> Vec<Known> {
     };
     let (mut views, is_required) =
         (views.into_iter().peekable(), state.needs_all_dependencies(&job.id));
-    let is_reused = |id| state.outline(id).is_some_and(|later| call.sees(later.queue.as_ref()));
+    let is_reused =
+        |id| state.outline(id).is_some_and(|later| call.may_see_queue(later.queue.as_ref()));
     let known = job.depends_on.iter().map(|id| {
         let is_lost = state.has_lost_dependency(&job.id, id);
         let gone = || Gone { id: id.clone(), is_reused: is_reused(id), is_required, is_lost };
         views
-            .next_if(|it| it.id == *id)
+            .next_if(|dependency| dependency.id == *id)
             .map_or_else(|| Known::Forgotten(gone(), job.added_at), classify)
     });
     known.collect()
@@ -187,23 +194,27 @@ async fn complete(
         Known::Whole(view) => Ok((view, false)),
         Known::WithoutResult(view) => {
             let job = archived(&view.id).await;
-            let job = job.filter(|it| {
-                it.state == view.state && view.queue.as_ref().is_none_or(|queue| *queue == it.queue)
+            let job = job.filter(|job| {
+                job.state == view.state
+                    && view.queue.as_ref().is_none_or(|queue| *queue == job.queue)
             });
             let is_removed = job.is_none();
-            Ok((DependencyView { result: job.and_then(results::of_archived), ..view }, is_removed))
+            Ok((
+                DependencyView { result: job.and_then(results::archived_result), ..view },
+                is_removed,
+            ))
         }
         Known::Forgotten(mut gone, added_at) => {
             // A later job may have reused the id.
             let mut found = archived(&gone.id).await;
             let Some(job) = found.take_if(|job| job.added_at <= added_at) else {
-                gone.is_reused |= found.is_some_and(|later| call.sees(Some(&later.queue)));
+                gone.is_reused |= found.is_some_and(|later| call.may_see_queue(Some(&later.queue)));
                 return Err(gone);
             };
             let queue = Some(job.queue.clone());
             let (state, result) = match job.dead_letter_of {
                 Some(_) => (JobState::Failed, None),
-                None => (job.state, results::of_archived(job)),
+                None => (job.state, results::archived_result(job)),
             };
             Ok((DependencyView { id: gone.id, state, queue, result }, false))
         }

@@ -87,19 +87,22 @@ async fn discard_job(
         return in_state;
     }
 
-    let filter = Filter { ids: vec![id.clone()], reach: call.reach(), ..Filter::default() };
+    let filter =
+        Filter { ids: vec![id.clone()], restriction: call.restriction(), ..Filter::default() };
     let mut found = find_archived(call, &filter, START, JOBS_AT_ONCE as usize, None).await;
     *unsearched = found.unsearched;
     // Output may outlast a job's rows in the archives.
     for log in call.server.handle.logs().list(&id).await.merged() {
         let number = log.header.number;
-        if call.sees(Some(&log.header.queue)) && !found.jobs.iter().any(|it| it.number == number) {
+        if call.may_see_queue(Some(&log.header.queue))
+            && !found.jobs.iter().any(|archived_job| archived_job.number == number)
+        {
             found.jobs.push(ArchivedJob { number, id: id.clone(), parent: None });
         }
     }
 
     // Also without jobs, because a repeat finds none.
-    let erase = EraseArchived { asked: id.as_str().into(), jobs: found.jobs };
+    let erase = EraseArchived { filter_text: id.as_str().into(), jobs: found.jobs };
     let action = Action::EraseArchived(Box::new(erase));
     let (done, rev) = call.operate_as(&second_request_id(&request_id), action).await?;
     if done.count == Some(0) { in_state } else { Ok((done, rev)) }

@@ -50,9 +50,9 @@ pub(super) struct SubscribeRequest {
 }
 
 impl FromRequest for SubscribeRequest {
-    async fn of(arrival: AdmittedRequest) -> Result<Self, Failure> {
+    async fn from_request(arrival: AdmittedRequest) -> Result<Self, Failure> {
         let (headers, is_local) = (arrival.request.headers().clone(), check_local(&arrival));
-        Ok(Self { headers, is_local, call: Call::of(arrival).await? })
+        Ok(Self { headers, is_local, call: Call::from_request(arrival).await? })
     }
 }
 
@@ -63,11 +63,11 @@ pub(super) async fn events(listening: SubscribeRequest) -> Result<Response, Fail
         call.filters_within(Some(queue))?;
     }
     if query.types.contains(&EventType::Audit) {
-        call.caller.must_have(ADMIN)?;
+        call.caller.require_scope(ADMIN)?;
         if call.limits().is_some() {
             return Err(all_queues_needed().into());
         }
-        if call.caller.reach == AllowedAdminOrigin::Machine {
+        if call.caller.admin_origin == AllowedAdminOrigin::Machine {
             is_local?;
         }
     }
@@ -77,7 +77,7 @@ pub(super) async fn events(listening: SubscribeRequest) -> Result<Response, Fail
     match slot.and_then(|slot| Ok((slot, call.server.handle.listen(after)?))).map_err(refused) {
         Ok((slot, listener)) => {
             let heartbeat = call.server.limits.event_heartbeat;
-            let fed = feed(listener, query, call.reach(), pieces, heartbeat);
+            let fed = feed(listener, query, call.restriction(), pieces, heartbeat);
             tokio::spawn(async move {
                 fed.await;
                 drop(slot);
@@ -134,18 +134,18 @@ fn after(headers: &HeaderMap, query: &EventsQuery) -> Result<Option<EventId>, Ap
 async fn feed(
     mut listener: Listener,
     query: EventsQuery,
-    reach: Option<QueueRestriction>,
+    restriction: Option<QueueRestriction>,
     pieces: mpsc::Sender<Bytes>,
     heartbeat: Duration,
 ) {
-    let wanted = |what: &EventKind| {
-        query.wants(type_of(what), queue_of(what))
-            && reach.as_ref().is_none_or(|reach| is_within(reach, what))
+    let matches = |kind: &EventKind| {
+        query.wants(type_of(kind), queue_of(kind))
+            && restriction.as_ref().is_none_or(|restriction| is_within(restriction, kind))
     };
     let render = |event: node::Event| {
-        let mut event = shown(event);
+        let mut event = event_to_wire(event);
         // That number includes the events of all queues.
-        if reach.is_some() {
+        if restriction.is_some() {
             event.missed = None;
         }
         rendered(&event)
@@ -162,7 +162,7 @@ async fn feed(
             return;
         }
         let next = tokio::select! {
-            next = timeout(heartbeat, listener.next(&wanted)) => next,
+            next = timeout(heartbeat, listener.next(&matches)) => next,
             () = pieces.closed() => return,
         };
         piece = match next {
@@ -176,9 +176,9 @@ async fn feed(
 }
 
 /// Whether a token for these queues may see an event. Hosts include the workers of all queues.
-fn is_within(reach: &QueueRestriction, what: &EventKind) -> bool {
-    match what {
-        EventKind::Job(transition) => reach.has(&transition.queue),
+fn is_within(restriction: &QueueRestriction, kind: &EventKind) -> bool {
+    match kind {
+        EventKind::Job(transition) => restriction.has(&transition.queue),
         EventKind::LeaderElected(_) | EventKind::Gap(_) => true,
         EventKind::Host(_) | EventKind::Audit(..) => false,
     }
@@ -189,8 +189,8 @@ fn rendered(event: &Event) -> String {
     format!("id: {}\nevent: {}\ndata: {json}\n\n", event.id, event.event_type.as_str())
 }
 
-fn type_of(what: &EventKind) -> EventType {
-    match what {
+fn type_of(kind: &EventKind) -> EventType {
+    match kind {
         EventKind::LeaderElected(_) => EventType::LeaderElected,
         EventKind::Gap(_) => EventType::Gap,
         EventKind::Audit(..) => EventType::Audit,
@@ -218,8 +218,8 @@ fn type_of(what: &EventKind) -> EventType {
     }
 }
 
-fn queue_of(what: &EventKind) -> Option<&QueueName> {
-    match what {
+fn queue_of(kind: &EventKind) -> Option<&QueueName> {
+    match kind {
         EventKind::Job(transition) => Some(&transition.queue),
         EventKind::LeaderElected(_)
         | EventKind::Host(_)
@@ -228,58 +228,58 @@ fn queue_of(what: &EventKind) -> Option<&QueueName> {
     }
 }
 
-fn shown(event: node::Event) -> Event {
-    let shown = Event::new(event.id.to_string(), type_of(&event.what), event.at_ms);
-    match event.what {
+fn event_to_wire(event: node::Event) -> Event {
+    let wire_event = Event::new(event.id.to_string(), type_of(&event.kind), event.at_ms);
+    match event.kind {
         EventKind::LeaderElected(LeaderChange { term, leader, gap_ms, cause, at_ms: _ }) => Event {
             leader_id: Some(leader),
             term: Some(term),
             gap_ms: Some(gap_ms),
             cause: Some(cause.as_str().to_owned()),
-            ..shown
+            ..wire_event
         },
-        EventKind::Host(host) => of_host(host, shown),
-        EventKind::Job(transition) => of_job(transition, shown),
+        EventKind::Host(host) => host_event(host, wire_event),
+        EventKind::Job(transition) => job_event(transition, wire_event),
         EventKind::Audit(number, call) => {
             let call = Some(Box::new(audit::present(number, &call)));
-            Event { call, ..shown }
+            Event { call, ..wire_event }
         }
         EventKind::Gap(gap) => Event {
             reason: Some(gap.reason.as_str().to_owned()),
             after: gap.after.map(|id| id.to_string()),
             missed: gap.missed,
             rev: Some(gap.rev),
-            ..shown
+            ..wire_event
         },
     }
 }
 
-fn of_host(host: MemberChange, shown: Event) -> Event {
+fn host_event(host: MemberChange, wire_event: Event) -> Event {
     Event {
         node_id: Some(host.name),
         kind: host.kind.map(kind),
         incarnation: Some(host.incarnation),
-        ..shown
+        ..wire_event
     }
 }
 
-fn of_job(transition: Transition, shown: Event) -> Event {
+fn job_event(transition: Transition, wire_event: Event) -> Event {
     let Transition { job, queue, work_type, state, rev, attempt, .. } = transition;
-    let shown = Event {
+    let wire_event = Event {
         work_id: Some(job),
         queue: Some(queue),
         work_type: Some(work_type),
         state: Some(state),
         rev: Some(rev),
-        ..shown
+        ..wire_event
     };
-    let Some(attempt) = attempt else { return shown };
+    let Some(attempt) = attempt else { return wire_event };
     Event {
         attempt: Some(attempt.number),
         token: Some(attempt.token),
         node_id: Some(attempt.worker.as_str().to_owned()),
         end: attempt.end,
-        ..shown
+        ..wire_event
     }
 }
 

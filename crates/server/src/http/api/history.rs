@@ -22,9 +22,9 @@ pub(super) async fn history(call: Call) -> Result<Reply, Failure> {
     let query = HistoryQuery::parse(call.query.as_deref())?;
     let HistoryQuery { ref states, limit, freshness } = query;
     let handle = &call.server.handle;
-    let reach = call.reach();
+    let restriction = call.restriction();
     let looked = |state: &State| {
-        (state.history_within(reach.as_ref(), states, limit), state.wall(), state.retention())
+        (state.history_within(restriction.as_ref(), states, limit), state.wall(), state.retention())
     };
     let view = handle.read(consistency(freshness), call.hold, looked).await?;
     let (mut kept, now, RetentionView { retention_ms, .. }) = view.value;
@@ -35,16 +35,18 @@ pub(super) async fn history(call: Call) -> Result<Reply, Failure> {
             && job.finished_at.is_some_and(|at| at.0 + retention_ms < now.0)
     };
     let older = kept.split_off(kept.iter().position(outlasts).unwrap_or(kept.len()));
-    let mut page = PageBuilder::of(limit);
+    let mut page = PageBuilder::with_limit(limit);
     page.extend(kept.into_iter().map(|job| (job, false)));
     let archived = page.fill_from_archive(&call, query.states, older).await;
     handle.fill_payloads(page.jobs.iter_mut().map(|(job, _)| &mut job.payload.bytes)).await?;
     let convert = |(job, is_archived)| {
-        if is_archived { views::archived(job) } else { views::whole(job, now) }
+        if is_archived { views::archived(job) } else { views::full_job(job, now) }
     };
     let body = HistoryResponse {
         count: page.jobs.len(),
-        history: call.show_all(page.jobs.into_iter().map(convert).collect()).await?,
+        history: call
+            .redact_job_and_relations(page.jobs.into_iter().map(convert).collect())
+            .await?,
         archive_unavailable: archived.err().map(|unavailable| unavailable.to_string()),
         rev: view.rev,
     };
@@ -61,7 +63,7 @@ struct PageBuilder {
 }
 
 impl PageBuilder {
-    fn of(limit: usize) -> Self {
+    fn with_limit(limit: usize) -> Self {
         Self { jobs: vec![], bytes: 0, limit, is_full: false }
     }
 
@@ -90,18 +92,18 @@ impl PageBuilder {
         }
         // A job that left the state after it was read is in both.
         let kept = self.jobs.iter().map(|(job, _)| job).chain(&older);
-        let wanted = ArchiveQuery {
+        let query = ArchiveQuery {
             states,
-            reach: call.reach(),
+            restriction: call.restriction(),
             except: kept.map(|job| (job.number, job.id.clone())).collect(),
             limit: self.limit - self.jobs.len(),
             bytes_max: HISTORY_BYTES.saturating_sub(self.bytes),
         };
         let mut older = older.into_iter().map(|job| (job, false)).peekable();
-        let archived = call.server.handle.archived_history(wanted).await.map(|archived| {
+        let archived = call.server.handle.archived_history(query).await.map(|archived| {
             for job in archived {
                 self.extend(iter::from_fn(|| {
-                    older.next_if(|it| it.0.finished_at >= job.finished_at)
+                    older.next_if(|entry| entry.0.finished_at >= job.finished_at)
                 }));
                 self.extend([(job, true)]);
             }

@@ -19,7 +19,7 @@ use crate::http::{
 
 pub(super) async fn add(mut call: Call) -> Result<Reply, Failure> {
     let request = AddRequest::parse(&call.body_alone()?)?;
-    let hint = JobHint::of(&request);
+    let hint = JobHint::from_job(&request);
     let job = call.new_job(request, 0, call.idempotency_key.as_ref())?;
     let outcome = call.submit_one(command::add([job])).await?;
     let (added, rev) = accepted(outcome, SingleOrBatch::Alone, present::added_one)?;
@@ -33,8 +33,11 @@ pub(super) async fn add(mut call: Call) -> Result<Reply, Failure> {
 pub(super) async fn add_batch(mut call: Call) -> Result<Reply, Failure> {
     let batch = AddBatchRequest::parse(&call.body_alone()?)?;
     let key = batch.request_id.or_else(|| call.idempotency_key.clone());
-    let hints: Vec<_> =
-        batch.items.iter().map(|job| job.as_ref().map(JobHint::of).unwrap_or_default()).collect();
+    let hints: Vec<_> = batch
+        .items
+        .iter()
+        .map(|job| job.as_ref().map(JobHint::from_job).unwrap_or_default())
+        .collect();
     let items = batch.items.into_iter().enumerate();
     let jobs = items.map(|(index, job)| {
         job.and_then(|job| call.new_job(job, index, key.as_ref())).map_err(|error| {
@@ -113,5 +116,5 @@ fn batch_response(items: Vec<Item<AddedItem>>, rev: Rev) -> Reply {
 
 pub(super) async fn cancel(mut call: Call) -> Result<Reply, Failure> {
     let job = CancelRequest::parse(&call.body_alone()?)?.work_id;
-    call.settle(job.clone(), Command::Cancel(Cancel { job })).await
+    call.submit_for_job(job.clone(), Command::Cancel(Cancel { job })).await
 }

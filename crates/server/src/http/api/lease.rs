@@ -20,9 +20,10 @@ pub(super) async fn status(call: Call) -> Result<Reply, Failure> {
         _ => handle.contact(),
     };
     let followers = contact.peers.into_iter().map(|progress| Follower {
-        fitness: fitness
-            .remove(&progress.label)
-            .map(|it| ServerFitness { obstacle: it.obstacle, start_error: it.start_error }),
+        fitness: fitness.remove(&progress.label).map(|server_fitness| ServerFitness {
+            obstacle: server_fitness.obstacle,
+            start_error: server_fitness.start_error,
+        }),
         node_id: progress.label,
         is_voter: progress.is_voter,
         match_index: progress.match_index,

@@ -47,7 +47,7 @@ pub(super) async fn list(call: Call) -> Result<Reply, Failure> {
         ListOrder::Oldest => Order::OldestFirst,
         ListOrder::Newest => Order::NewestFirst,
     };
-    let filter = Filter { order, reach: call.reach(), ..command::filter(query) };
+    let filter = Filter { order, restriction: call.restriction(), ..command::filter(query) };
     let filter = filter.retrying(form.retrying);
 
     let rev = if has_archive {
@@ -120,7 +120,7 @@ async fn fill_from_state(
         first.get_or_insert(rev);
 
         let (cursors, jobs) = for_wire(found, form);
-        page.take(cursors, call.show_all(jobs).await?, next.map(Cursor::Job));
+        page.take(cursors, call.redact_job_and_relations(jobs).await?, next.map(Cursor::Job));
         if page.is_over() {
             break;
         }
@@ -131,7 +131,7 @@ async fn fill_from_state(
 
 /// Converts the jobs of one read of the state, and returns them with their cursors.
 fn for_wire(found: Vec<(JobNumber, views::JobAtTime)>, form: ListForm) -> (Vec<Cursor>, Vec<Job>) {
-    let convert = if form.brief { views::brief } else { views::job };
+    let convert = if form.brief { views::brief_job } else { views::job };
     found.into_iter().map(|(number, seen)| (Cursor::Job(number), convert(seen))).unzip()
 }
 
@@ -151,7 +151,7 @@ async fn fill_from_archive(
 
         let convert = |(position, job)| (cursor(position), views::listed_archived(job, page.form));
         let (cursors, jobs) = found.jobs.into_iter().map(convert).unzip();
-        page.take(cursors, call.show_all(jobs).await?, found.next.map(cursor));
+        page.take(cursors, call.redact_job_and_relations(jobs).await?, found.next.map(cursor));
     }
     Ok(())
 }

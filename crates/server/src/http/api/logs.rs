@@ -73,7 +73,7 @@ fn checked_write(
 ) -> Result<LogWrite, ApiError> {
     let LogItem { work_id: job, token, offset, text, last } = item;
     let Some(AttemptOrigin { number, added_at, state, queue, attempt }) =
-        origin.filter(|origin| call.sees(Some(&origin.queue)))
+        origin.filter(|origin| call.may_see_queue(Some(&origin.queue)))
     else {
         return Err(no_job(&job));
     };
@@ -107,7 +107,11 @@ pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
     let pieces =
         page.pieces.into_iter().map(|(token, offset, text)| LogPiece { token, offset, text });
     let gaps = page.gaps.into_iter();
-    let gaps = gaps.map(|(token, it)| LogGap { token, offset: it.start, bytes: it.end - it.start });
+    let gaps = gaps.map(|(token, gaps)| LogGap {
+        token,
+        offset: gaps.start,
+        bytes: gaps.end - gaps.start,
+    });
     let body = LogsResponse {
         work_id,
         state,
@@ -131,7 +135,7 @@ pub(super) async fn delete(call: Call) -> Result<Reply, Failure> {
             return Err(Failure { rev: Some(rev), ..no_job(&work_id).into() });
         }
         copies.unreachable
-    } else if call.sees(None) {
+    } else if call.may_see_queue(None) {
         call.server.handle.logs().delete(&work_id).await
     } else if is_whole || copies.merged().is_empty() {
         call.server.handle.logs().delete_listed(copies).await
@@ -192,16 +196,16 @@ async fn with_copies(
             (Some(state), Some(queue), attempts, Some((added_at, number)))
         }
         // A tombstone doesn't name its generation, so the stored output may be an earlier job's. Its headers decide who sees it.
-        Some(JobOrTombstone::Tombstone(it)) => {
-            (Some(it.state), it.queue, Vec::new(), it.token.and(newest))
+        Some(JobOrTombstone::Tombstone(tombstone)) => {
+            (Some(tombstone.state), tombstone.queue, Vec::new(), tombstone.token.and(newest))
         }
         None => (None, None, Vec::new(), newest),
     };
-    let sees_job = call.sees(queue.as_ref());
+    let sees_job = call.may_see_queue(queue.as_ref());
     let sees_all = sees_job && !history.is_empty();
     copies.retain(|header| Some(header.generation()) == generation);
     let stored = copies.merged().len();
-    copies.retain(|header| sees_all || call.sees(Some(&header.queue)));
+    copies.retain(|header| sees_all || call.may_see_queue(Some(&header.queue)));
     VisibleJob {
         state: state.filter(|_| sees_job),
         history: if sees_job { history } else { Vec::new() },

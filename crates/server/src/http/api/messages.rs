@@ -21,7 +21,7 @@ pub(super) async fn send(mut call: Call) -> Result<Reply, Failure> {
     };
     let value = without_blanks(value.unwrap_or_default().get()).into();
     let message = SendMessage { job: work_id.clone(), topic, value, key };
-    let (duplicate, rev) = deliver(&call, Command::Send(Box::new(message))).await?;
+    let (duplicate, rev) = deliver(&call, Command::SendMessage(Box::new(message))).await?;
     Ok(Reply::ok(&SendResponse { work_id, duplicate, rev }).at(rev))
 }
 
@@ -30,7 +30,8 @@ pub(super) async fn wake(mut call: Call) -> Result<Reply, Failure> {
 
     // The rules would keep a signal for any name, although no sleep may ever have it.
     let has_sleep = |state: &State| {
-        let saved = state.saved(&work_id).filter(|saved| call.sees(saved.queue.as_ref()))?;
+        let saved =
+            state.saved(&work_id).filter(|saved| call.may_see_queue(saved.queue.as_ref()))?;
         Some(saved.has_sleep(&name))
     };
     let ValueAtRevision { value: has_sleep, rev } =
@@ -63,10 +64,10 @@ async fn deliver(call: &Call, command: Command) -> Result<(bool, Rev), Failure> 
 /// Removes the blanks outside the strings of JSON.
 fn without_blanks(json: &str) -> String {
     let (mut is_in_string, mut is_escaped) = (false, false);
-    let is_kept = |letter: &char| {
-        is_in_string ^= *letter == '"' && !is_escaped;
-        is_escaped = *letter == '\\' && !is_escaped;
-        is_in_string || !letter.is_ascii_whitespace()
+    let is_kept = |character: &char| {
+        is_in_string ^= *character == '"' && !is_escaped;
+        is_escaped = *character == '\\' && !is_escaped;
+        is_in_string || !character.is_ascii_whitespace()
     };
     json.chars().filter(is_kept).collect()
 }

@@ -48,7 +48,7 @@ pub(super) async fn metrics(call: Call) -> Result<Response, Failure> {
     let (totals, wall) = view.value;
     register_jobs(&mut registry, totals, handle.ages().now(wall), view.rev);
     register_dead_letters(&mut registry, &dead_letters);
-    register_troubles(&mut registry, &call.server.overview().troubles);
+    register_problems(&mut registry, &call.server.overview().problems);
     register_ends(&mut registry, handle, call.server.tls.as_ref());
     call.server.http_metrics.register(&mut registry);
     let mut text = process::metrics();
@@ -131,7 +131,7 @@ fn number(value: impl TryInto<i64>) -> Gauge {
     gauge
 }
 
-fn truth(is_true: bool) -> Gauge {
+fn bool_gauge(is_true: bool) -> Gauge {
     number(i64::from(is_true))
 }
 
@@ -157,7 +157,7 @@ fn register_node(registry: &mut Registry, handle: &Handle) {
     registry.register(
         "ready",
         "1 while GET /ready answers 200",
-        truth(status.is_ready && !handle.is_leaving()),
+        bool_gauge(status.is_ready && !handle.is_leaving()),
     );
     if let Some(bytes) = metrics.disk_free_bytes {
         let help = "Free space on the data directory's disk";
@@ -195,7 +195,7 @@ fn register_node(registry: &mut Registry, handle: &Handle) {
     gap.set(seconds(status.changes.first().map_or(0, |change| change.gap_ms)));
     let help = "Time between the old and the new leader at the last change of leader";
     registry.register_with_unit("write_gap", help, Unit::Seconds, gap);
-    register_under_way(registry, metrics);
+    register_in_flight(registry, metrics);
     register_events(registry, &metrics.events);
     if let Some(gossip) = &metrics.gossip {
         register_gossip(registry, gossip);
@@ -284,7 +284,7 @@ fn register_wall_clock(registry: &mut Registry, metrics: &Metrics) {
         registry.register_with_unit("wall_clock_ahead", help, Unit::Seconds, ahead);
     }
     let help = "1 while this node doesn't lead because its wall clock is wrong";
-    registry.register("wall_clock_aside", help, truth(metrics.wall_clock.is_aside));
+    registry.register("wall_clock_aside", help, bool_gauge(metrics.wall_clock.is_aside));
 }
 
 fn register_raft(registry: &mut Registry, status: &Status) {
@@ -302,12 +302,12 @@ fn register_raft(registry: &mut Registry, status: &Status) {
     for (name, help, value) in numbers {
         registry.register(name, help, number(value));
     }
-    registry.register("raft_is_leader", "1 while this node leads", truth(is_leader));
+    registry.register("raft_is_leader", "1 while this node leads", bool_gauge(is_leader));
     let help = "1 while this node knows a leader";
-    registry.register("raft_leader_known", help, truth(raft.leader.is_some()));
+    registry.register("raft_leader_known", help, bool_gauge(raft.leader.is_some()));
 }
 
-fn register_under_way(registry: &mut Registry, metrics: &Metrics) {
+fn register_in_flight(registry: &mut Registry, metrics: &Metrics) {
     let (commands, bytes) = (Family::<Labels<1>, Gauge>::default(), Family::default());
     for load in metrics.lanes {
         let lane = [("lane", load.lane.to_owned())];
@@ -327,11 +327,11 @@ fn register_under_way(registry: &mut Registry, metrics: &Metrics) {
     registry.register("reads_under_way", help, number(metrics.reads));
 }
 
-fn register_troubles(registry: &mut Registry, troubles: &[Problem]) {
+fn register_problems(registry: &mut Registry, problems: &[Problem]) {
     const FULL_IN_SECONDS_MAX: u64 = 6 * 3600;
     let gauges = Family::<Labels<1>, Gauge>::default();
     for &code in ProblemCode::ALL {
-        let count = troubles.iter().filter(|trouble| trouble.code == code).count();
+        let count = problems.iter().filter(|problem| problem.code == code).count();
         let gauge = gauges.get_or_create_owned(&[("code", code.as_str().to_owned())]);
         gauge.set(i64::try_from(count).unwrap_or(i64::MAX));
     }
@@ -339,8 +339,12 @@ fn register_troubles(registry: &mut Registry, troubles: &[Problem]) {
     registry.register("troubles", help, gauges);
     let gauges = Family::<Labels<1>, Gauge>::default();
     for code in [ProblemCode::MemoryFilling, ProblemCode::DiskFilling] {
-        let time = troubles.iter().filter(|it| it.code == code).find_map(|it| it.full_in);
-        let seconds = time.map_or(FULL_IN_SECONDS_MAX, |it| it.as_secs().min(FULL_IN_SECONDS_MAX));
+        let time = problems
+            .iter()
+            .filter(|problem| problem.code == code)
+            .find_map(|problem| problem.full_in);
+        let seconds =
+            time.map_or(FULL_IN_SECONDS_MAX, |time| time.as_secs().min(FULL_IN_SECONDS_MAX));
         gauges
             .get_or_create_owned(&[("code", code.as_str().to_owned())])
             .set(seconds.cast_signed());
@@ -382,8 +386,8 @@ fn register_jobs(registry: &mut Registry, totals: Totals, now: WallMs, Rev(rev):
         (Family::<Labels<2>, Gauge>::default(), Family::<Labels<1>, FloatGauge>::default());
     let demand = Family::<Labels<1>, Gauge>::default();
     for (queue, totals) in bounded(totals.queues) {
-        let wanted = i64::try_from(totals.demand).unwrap_or(i64::MAX);
-        demand.get_or_create(&[("queue", queue.clone())]).set(wanted);
+        let target = i64::try_from(totals.demand).unwrap_or(i64::MAX);
+        demand.get_or_create(&[("queue", queue.clone())]).set(target);
         for state in JobState::ALL {
             let labels = [("queue", queue.clone()), ("state", state.as_str().to_owned())];
             let count = totals.by_status.get(&state).copied().unwrap_or(0);
@@ -441,11 +445,11 @@ fn register_changes(registry: &mut Registry, metrics: &JobMetrics) {
     registry.register_with_unit("attempt_run", help, Unit::Seconds, ran);
 }
 
-fn register_dead_letters(registry: &mut Registry, letters: &DeadLettersView) {
+fn register_dead_letters(registry: &mut Registry, dead_letters: &DeadLettersView) {
     let help = "Jobs that failed more than an hour ago, kept until you retry or discard them";
-    registry.register("dead_letters", help, number(letters.jobs));
+    registry.register("dead_letters", help, number(dead_letters.jobs));
     let help = "Failed jobs that were dropped because there were too many";
-    registry.register("dead_letters_dropped", help, number(letters.dropped));
+    registry.register("dead_letters_dropped", help, number(dead_letters.dropped));
 }
 
 /// Keeps at most [`QUEUES_MAX`] queues, and sums up all others.
@@ -476,7 +480,7 @@ mod tests {
         let selectors = selectors.map(|rest| rest.split_once('}').unwrap().0);
         let rules: Vec<(bool, Vec<&str>)> = selectors
             .map(|selector| {
-                let codes = selector.split('"').skip(1).step_by(2).flat_map(|it| it.split('|'));
+                let codes = selector.split('"').skip(1).step_by(2).flat_map(|text| text.split('|'));
                 (selector.contains("code!~"), codes.collect())
             })
             .collect();

@@ -127,13 +127,13 @@ fn security(scopes: &[Scope]) -> Value {
 /// The operation's id, such as `post_work_add` or `get_work_get_work_id`. It is unique because verb and path
 /// are.
 fn operation_id(route: &Route) -> String {
-    let words = route.path.split(|letter: char| !letter.is_ascii_alphanumeric());
+    let words = route.path.split(|character: char| !character.is_ascii_alphanumeric());
     let words = words.filter(|word| !word.is_empty());
     [&*route.verb()].into_iter().chain(words).collect::<Vec<_>>().join("_")
 }
 
 fn success(route: &Route, schemas: &mut SchemaGenerator) -> Value {
-    let content = match route.answer {
+    let content = match route.response {
         ResponseContent::Json(schema) => {
             json!({ "application/json": { "schema": schema(schemas) } })
         }

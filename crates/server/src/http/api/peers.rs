@@ -61,7 +61,7 @@ pub(super) async fn gossip_keys(call: Call) -> Result<Reply, Failure> {
 fn peer(member: Member, now_ms: u64, free_bytes: &BTreeMap<String, u64>) -> PeerMember {
     let is_node = member.kind != Some(MemberRole::Worker);
     let metadata = member.metadata.as_ref();
-    let said = |text: fn(&MemberMetadata) -> &String| {
+    let field = |text: fn(&MemberMetadata) -> &String| {
         metadata.map(text).filter(|text| !text.is_empty()).cloned()
     };
     PeerMember {
@@ -69,12 +69,12 @@ fn peer(member: Member, now_ms: u64, free_bytes: &BTreeMap<String, u64>) -> Peer
         kind: member.kind.map(kind),
         incarnation: member.incarnation,
         gossip_addr: member.address.to_string(),
-        peer_addr: said(|metadata| &metadata.raft_address),
-        http_addr: said(|metadata| &metadata.http_address),
+        peer_addr: field(|metadata| &metadata.raft_address),
+        http_addr: field(|metadata| &metadata.http_address),
         session: metadata
             .filter(|metadata| metadata.kind == MemberRole::Worker)
             .map(|metadata| metadata.session),
-        version: said(|metadata| &metadata.version),
+        version: field(|metadata| &metadata.version),
         labels: metadata.map(|metadata| metadata.labels.clone()).unwrap_or_default(),
         rtt_us: member.rtt_us,
         free_bytes: free_bytes.get(&member.name).copied().filter(|_| is_node),

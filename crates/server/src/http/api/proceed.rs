@@ -34,10 +34,10 @@ pub(super) async fn proceed(mut call: Call) -> Result<Reply, Failure> {
     let mut request = ProceedRequest::parse(&call.body_alone()?)?;
     let save = request.save.take();
     let proceed = command(request);
-    let work_id = proceed.holding.job.clone();
+    let work_id = proceed.lease.job.clone();
     check_call_count(&call, &proceed).await?;
 
-    let (decision, rev) = match call.must_follow(Version::TENTH).await {
+    let (decision, rev) = match call.require_log_version(Version::TENTH).await {
         Ok(()) => decide(&call, save, proceed).await?,
         // No value can be pending, because no step has been allowed.
         Err(failure) if failure.error.details.contains_key("waits_for") && save.is_none() => {
@@ -58,7 +58,7 @@ fn command(request: ProceedRequest) -> Proceed {
         (None, None) => NextCall::End,
     };
     Proceed {
-        holding: LeaseRef { job: work_id, token },
+        lease: LeaseRef { job: work_id, token },
         next,
         report: request.called.map(|called| RunReport { called, changed }),
         keeps_lease: request.keep_lease,
@@ -71,11 +71,11 @@ async fn check_call_count(call: &Call, proceed: &Proceed) -> Result<(), Failure>
         return Ok(());
     }
     let over_limit = Rejection::Saved {
-        job: proceed.holding.job.clone(),
+        job: proceed.lease.job.clone(),
         state: JobState::Running,
         reason: SavedRefusal::OverLimit,
     };
-    fail_job(call, proceed.holding.clone(), *refused(over_limit, Rev::default()).error).await
+    fail_job(call, proceed.lease.clone(), *refused(over_limit, Rev::default()).error).await
 }
 
 /// Proposes the save and the question in one entry.
@@ -84,13 +84,13 @@ async fn decide(
     save: Option<StepValue>,
     proceed: Proceed,
 ) -> Result<(Decision, Rev), Failure> {
-    let holding = proceed.holding.clone();
+    let lease = proceed.lease.clone();
     let next_name = proceed.next.name().cloned();
 
     let mut commands = Vec::with_capacity(2);
     if let Some(StepValue { step, value }) = save {
-        let value = within_limit(call, &holding, value).await?.get().into();
-        let save = Save { holding: holding.clone(), target: SaveTarget::WorkflowStep(step), value };
+        let value = within_limit(call, &lease, value).await?.get().into();
+        let save = Save { lease: lease.clone(), target: SaveTarget::WorkflowStep(step), value };
         commands.push(Command::Save(Box::new(save)));
     }
     commands.push(Command::Proceed(Box::new(proceed)));
@@ -98,11 +98,11 @@ async fn decide(
     let mut outcomes = call.submit(commands).await?;
     let outcome = outcomes.pop().expect("one outcome a command");
     if let Some(saved) = outcomes.pop() {
-        accepted_or_fail_job(call, &holding, saved).await?;
+        accepted_or_fail_job(call, &lease, saved).await?;
     }
-    let (reply, rev) = accepted_or_fail_job(call, &holding, outcome).await?;
+    let (reply, rev) = accepted_or_fail_job(call, &lease, outcome).await?;
 
-    let reason = |obstacle| refusal_reason(&holding.job, obstacle, next_name.as_ref());
+    let reason = |obstacle| refusal_reason(&lease.job, obstacle, next_name.as_ref());
     let decision = match &reply {
         &CommandReply::Proceeded(Verdict::Allowed { is_caught_up }) => {
             Decision { status: ProceedStatus::Allowed, caught_up: is_caught_up, reason: None }
@@ -133,9 +133,9 @@ async fn postpone(
         return Ok((Decision::refusal(ProceedStatus::Held, reason), rev));
     }
 
-    let work_id = proceed.holding.job.clone();
+    let work_id = proceed.lease.job.clone();
     let release = ReleaseWithDetails {
-        release: Release { holding: proceed.holding, delay_ms: UPGRADE_DELAY_MS },
+        release: Release { lease: proceed.lease, delay_ms: UPGRADE_DELAY_MS },
         reason: Some(reason.as_str().into()),
         is_unstarted: false,
     };

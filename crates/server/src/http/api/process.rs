@@ -49,18 +49,24 @@ fn register(registry: &mut Registry) {
         ("process_virtual_memory", "Address space of the process", "VmSize:"),
     ] {
         if let Some(kibibytes) = number_after(&status, field) {
-            registry.register_with_unit(name, help, Unit::Bytes, whole(kibibytes * 1024));
+            registry.register_with_unit(name, help, Unit::Bytes, integer_gauge(kibibytes * 1024));
         }
     }
     if let Ok(open) = fs::read_dir("/proc/self/fd") {
         // The list includes the descriptor that reads the directory.
         let open = open.count().saturating_sub(1) as u64;
-        registry.register("process_open_fds", "Open file descriptors", whole(open));
+        registry.register("process_open_fds", "Open file descriptors", integer_gauge(open));
     }
     let most = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-    registry.register("process_max_fds", "Maximum number of open file descriptors", whole(most));
+    registry.register(
+        "process_max_fds",
+        "Maximum number of open file descriptors",
+        integer_gauge(most),
+    );
     let times = fs::read_to_string("/proc/self/stat").ok();
-    if let Some(ProcessTimes { cpu_s, started_s }) = times.as_deref().and_then(ProcessTimes::of) {
+    if let Some(ProcessTimes { cpu_s, started_s }) =
+        times.as_deref().and_then(ProcessTimes::from_stat)
+    {
         let cpu = Counter::<f64, AtomicU64>::default();
         cpu.inc_by(cpu_s);
         let help = "Processor time of the process, in user mode and in the kernel";
@@ -74,7 +80,7 @@ fn register(registry: &mut Registry) {
     }
 }
 
-fn whole(value: u64) -> Gauge {
+fn integer_gauge(value: u64) -> Gauge {
     let gauge = Gauge::default();
     gauge.set(i64::try_from(value).unwrap_or(i64::MAX));
     gauge
@@ -101,7 +107,7 @@ struct ProcessTimes {
 impl ProcessTimes {
     /// `proc_pid_stat(5)`: fields 14 and 15 are the CPU time, field 22 is the start. The second field, the
     /// program's name, may contain spaces and parentheses; it ends at the last closing parenthesis.
-    fn of(stat: &str) -> Option<Self> {
+    fn from_stat(stat: &str) -> Option<Self> {
         let (_, rest) = stat.rsplit_once(')')?;
         let fields: Vec<&str> = rest.split_whitespace().collect();
         let ticks = |field: usize| fields.get(field - 3)?.parse::<u64>().ok().map(seconds);
@@ -134,7 +140,7 @@ mod tests {
     #[test]
     fn a_programs_name_may_have_spaces_and_parentheses() {
         let stat = "7 (a) b (c)) S 1 7 7 0 -1 0 0 0 0 0 150 50 0 0 20 0 9 0 1234 0 0";
-        let times = ProcessTimes::of(stat).unwrap();
+        let times = ProcessTimes::from_stat(stat).unwrap();
         assert!((times.cpu_s - 2.0).abs() < 1e-9 && (times.started_s - 12.34).abs() < 1e-9);
     }
 }

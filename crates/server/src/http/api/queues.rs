@@ -27,11 +27,12 @@ pub(super) async fn list(call: Call) -> Result<Reply, Failure> {
     let query = NamesQuery::parse(call.query.as_deref(), QueueName::parse)?;
     let (after, limit) = (query.after.as_ref(), query.limit as usize);
     let ages = call.server.handle.ages();
-    let reach = call.reach();
-    let looked = |state: &state::State| views::queues(state, reach.as_ref(), after, limit, &ages);
+    let restriction = call.restriction();
+    let looked =
+        |state: &state::State| views::queues(state, restriction.as_ref(), after, limit, &ages);
     let view = call.server.handle.read(consistency(query.freshness), call.hold, looked).await?;
     let (rev, (queues, next)) = (view.rev, view.value);
-    let queues: Vec<Queue> = queues.into_iter().map(|queue| shown(&call, queue)).collect();
+    let queues: Vec<Queue> = queues.into_iter().map(|queue| redact_queue(&call, queue)).collect();
     let body = QueuesResponse { count: queues.len(), queues, next, rev };
     Ok(Reply::ok(&body).at(rev).seen(query.freshness))
 }
@@ -47,13 +48,13 @@ pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
     let ValueAtRevision { value: (Some(queue), version), rev } = view else {
         return Err(refused(Rejection::QueueNotFound { queue: name }, view.rev));
     };
-    let queue = shown(&call, queue);
+    let queue = redact_queue(&call, queue);
     Ok(Reply::ok(&QueueResponse { queue, rev }).at(rev).seen(freshness).with_version(version))
 }
 
 /// A queue as the caller gets it: without the name of another token's queue.
-fn shown(call: &Call, mut queue: Queue) -> Queue {
-    queue.dead_letters_to.take_if(|other| !call.sees(Some(other)));
+fn redact_queue(call: &Call, mut queue: Queue) -> Queue {
+    queue.dead_letters_to.take_if(|other| !call.may_see_queue(Some(other)));
     queue
 }
 
@@ -68,18 +69,20 @@ pub(super) async fn shares(call: Call) -> Result<Reply, Failure> {
         let now = state.clock().0 + wall_ms.saturating_sub(state.wall().0);
         let left_ms = |end: Option<ClockMs>| end.map(|end| end.0.saturating_sub(now));
         let shares =
-            state.limited_shares(&name, after.as_ref()).take(limit + 1).map(|it| LimitedShare {
-                share: it.share,
-                paused_for_ms: left_ms(it.paused_until),
-                rate_resets_in_ms: left_ms(it.rate_until),
-                max_leased: it.max_leased,
+            state.limited_shares(&name, after.as_ref()).take(limit + 1).map(|limited_share| {
+                LimitedShare {
+                    share: limited_share.share,
+                    paused_for_ms: left_ms(limited_share.paused_until),
+                    rate_resets_in_ms: left_ms(limited_share.rate_until),
+                    max_leased: limited_share.max_leased,
+                }
             });
         state.queue(&name).map(|_| shares.collect())
     };
     let ValueAtRevision { value, rev } =
         handle.read(consistency(freshness), call.hold, looked).await?;
     let shares = value.ok_or_else(|| refused(Rejection::QueueNotFound { queue: name }, rev))?;
-    let (shares, next) = views::page(shares, limit, |it| &it.share);
+    let (shares, next) = views::page(shares, limit, |limited_share| &limited_share.share);
     Ok(Reply::ok(&SharesResponse { count: shares.len(), shares, next, rev })
         .at(rev)
         .seen(freshness))
@@ -91,7 +94,7 @@ pub(super) async fn set(mut call: Call) -> Result<Reply, Failure> {
     let request_id = request.request_id.take();
     let action = command::set_queue(name.clone(), &request);
     if matches!(action, Action::ConfigureQueueWithPeriod(..)) {
-        call.must_follow(Version::TENTH).await?;
+        call.require_log_version(Version::TENTH).await?;
     }
     let (OperationResult { is_new, duplicate, .. }, _) = call.operate(request_id, action).await?;
     let ages = call.server.handle.ages();
@@ -102,7 +105,7 @@ pub(super) async fn set(mut call: Call) -> Result<Reply, Failure> {
     let ValueAtRevision { value: queue, rev } = view.map_err(|_| Unavailable::OutcomeUnknown)?;
     let body = SetQueueResponse {
         status: if is_new { Done::Created } else { Done::Updated },
-        queue: shown(&call, queue.unwrap_or_else(|| views::no_queue(name))),
+        queue: redact_queue(&call, queue.unwrap_or_else(|| views::no_queue(name))),
         duplicate,
         rev,
     };
@@ -117,7 +120,7 @@ pub(super) async fn pause(mut call: Call) -> Result<Reply, Failure> {
     let action = match (request.share, request.for_ms) {
         (Some(share), Some(ms)) => Action::PauseShare { queue: name.clone(), share, ms },
         (None, Some(ms)) => {
-            call.must_follow(Version::TENTH).await?;
+            call.require_log_version(Version::TENTH).await?;
             Action::PauseQueueFor { queue: name.clone(), ms }
         }
         (_, None) => Action::PauseQueue { queue: name.clone(), is_paused: true },
@@ -139,8 +142,9 @@ pub(super) async fn pause(mut call: Call) -> Result<Reply, Failure> {
 /// Whether a worker asks for the jobs of a queue. Then its name is no typo, even if the queue has had no job yet.
 async fn has_worker(call: &Call, queue: &QueueName) -> bool {
     let workers = call.server.handle.pollers_everywhere(Consistency::Linearizable).await;
-    workers.iter().any(|it| {
-        it.queues.contains(queue) || it.queues.is_empty() && queue.as_str() == NAME_DEFAULT
+    workers.iter().any(|polling_worker| {
+        polling_worker.queues.contains(queue)
+            || polling_worker.queues.is_empty() && queue.as_str() == NAME_DEFAULT
     })
 }
 

@@ -44,9 +44,9 @@ pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
         Some(whole) if !whole.tombstone => Some(whole),
         left => found_in_archive(&call, &job, left).await,
     };
-    let is_seen = |found: &Job| call.sees(found.queue.as_ref().or(queue.as_ref()));
+    let is_seen = |found: &Job| call.may_see_queue(found.queue.as_ref().or(queue.as_ref()));
     let own: Vec<Job> = found.into_iter().filter(is_seen).collect();
-    let Some(mut found) = call.show_all(own).await?.pop() else {
+    let Some(mut found) = call.redact_job_and_relations(own).await?.pop() else {
         return Err(Failure { rev: Some(rev), ..no_job(&job).into() });
     };
 
@@ -56,7 +56,9 @@ pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
     let relatives = if query.related { Some(relatives(&call, &found).await?) } else { None };
     let (dependencies, dependents) = relatives.unzip();
     for attempt in &mut found.attempts {
-        if let Some((name, is_sleep)) = saved.as_ref().and_then(|it| it.wait_after(attempt.token)) {
+        if let Some((name, is_sleep)) =
+            saved.as_ref().and_then(|saved| saved.wait_after(attempt.token))
+        {
             (attempt.waited_for, attempt.slept) = (Some(name.clone()), is_sleep);
         }
     }
@@ -70,10 +72,11 @@ pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
 
 /// The dependencies of a job and the jobs that wait for it, as far as the caller may see them.
 async fn relatives(call: &Call, job: &Job) -> Result<(Vec<RelatedJob>, Vec<RelatedJob>), Failure> {
-    let is_seen = |other: &JobOutline| call.sees(other.queue.as_ref());
+    let is_seen = |other: &JobOutline| call.may_see_queue(other.queue.as_ref());
     let looked = |state: &State| {
         let dependencies = state.dependencies(&job.work_id).into_iter().flatten();
-        let dependencies = dependencies.filter_map(|it| state.outline(&it.id)).filter(is_seen);
+        let dependencies =
+            dependencies.filter_map(|dependency| state.outline(&dependency.id)).filter(is_seen);
         let dependents = state.dependents(&job.work_id).take(DEPENDENTS_CHECKED_MAX);
         let dependents = dependents.filter(|other| !other.state.is_terminal() && is_seen(other));
         let dependents = dependents.take(DEPENDENTS_MAX);
@@ -123,17 +126,20 @@ async fn read_after_wait(
     let consistency = consistency(query.read.freshness);
     let deadline = Instant::now() + Duration::from_millis(query.read.wait_ms.unwrap_or(0));
     let has_changed =
-        |seen: Option<&JobRead>| query.after.as_ref().is_some_and(|it| *it != cursor_of(seen));
+        |seen: Option<&JobRead>| query.after.as_ref().is_some_and(|text| *text != cursor_of(seen));
     loop {
         // Reads before it waits, because only then the local replica is known to have the job.
         let mut view = handle.read(consistency, call.hold, |state| read_job(state, job)).await?;
         // The queue of an old tombstone may be known to the archive.
         view.value.take_if(|seen| {
-            views::queue_of(&seen.job).is_some_and(|queue| !call.sees(Some(queue)))
+            views::queue_of(&seen.job).is_some_and(|queue| !call.may_see_queue(Some(queue)))
         });
         let is_over = view.value.as_ref().is_none_or(|seen| views::has_ended(&seen.job));
         let remaining = deadline.saturating_duration_since(Instant::now());
-        if is_over || has_changed(view.value.as_ref()) || remaining.is_zero() || !handle.lets_wait()
+        if is_over
+            || has_changed(view.value.as_ref())
+            || remaining.is_zero()
+            || !handle.allows_long_polls()
         {
             let payload = view.value.as_mut().and_then(|seen| views::payload_of(&mut seen.job));
             match payload {
@@ -188,7 +194,7 @@ pub(super) async fn totals(
 /// Adds up the caller's queues. The state counts types only across all queues, so they are left out.
 fn own_totals(call: &Call, all: Totals) -> Totals {
     let mut own = Totals { queues: all.queues, ..Totals::default() };
-    own.queues.retain(|name, _| call.sees(Some(name)));
+    own.queues.retain(|name, _| call.may_see_queue(Some(name)));
 
     for (state, count) in own.queues.values().flat_map(|queue| &queue.by_status) {
         *own.by_status.entry(*state).or_default() += count;
@@ -223,7 +229,8 @@ pub(super) async fn for_node(call: Call) -> Result<Reply, Failure> {
     let view = call.server.handle.read(consistency(freshness), call.hold, looked).await?;
     let (rev, (count, mut held)) = (view.rev, view.value);
     call.server.handle.fill_payloads(held.iter_mut().filter_map(views::payload_of)).await?;
-    let work_items: Vec<Job> = held.into_iter().map(|job| call.shown(views::job(job))).collect();
+    let work_items: Vec<Job> =
+        held.into_iter().map(|job| call.redact_job(views::job(job))).collect();
     let body = ForNodeResponse { node_id: worker, work_items, count, rev };
     Ok(Reply::ok(&body).at(rev).seen(freshness))
 }

@@ -13,7 +13,7 @@ use crate::{
 
 pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
     let ReadQuery { freshness, .. } = ReadQuery::parse(call.query.as_deref())?;
-    show(&call, consistency(freshness)).await
+    read_retention(&call, consistency(freshness)).await
 }
 
 pub(super) async fn set(mut call: Call) -> Result<Reply, Failure> {
@@ -21,10 +21,10 @@ pub(super) async fn set(mut call: Call) -> Result<Reply, Failure> {
         SetRetentionRequest::parse(&call.body_alone()?)?;
     let set = SetRetention { retention_ms, shortens_ids: shorten_ids };
     call.operate(request_id, Action::SetRetention(set)).await?;
-    show(&call, Consistency::Linearizable).await
+    read_retention(&call, Consistency::Linearizable).await
 }
 
-async fn show(call: &Call, consistency: Consistency) -> Result<Reply, Failure> {
+async fn read_retention(call: &Call, consistency: Consistency) -> Result<Reply, Failure> {
     let view = call.server.handle.read(consistency, call.hold, State::retention).await?;
     let RetentionView { retention_ms, id_retention_ms, tombstones, tombstone_bytes, .. } =
         view.value;

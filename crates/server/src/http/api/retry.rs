@@ -62,7 +62,7 @@ async fn retry_now(
     dependencies: Dependencies,
 ) -> Result<RetryResponse, Failure> {
     if let Retried::Job { work_id } = &request.which {
-        call.must_follow(Version::OLDEST_SERVED).await?;
+        call.require_log_version(Version::OLDEST_SERVED).await?;
         let request_id = call.stored_request_id(&call.request_id(request.request_id.clone())?);
         let checked = check_job(call, work_id, &request, dependencies, Some(&request_id)).await?;
         // The job could run again and complete between the check and the retry.
@@ -124,7 +124,7 @@ async fn retry_jobs(
             cut.push(Vec::new());
         }
         let plan = StepPlan { whole: Action::RetryJobs(retry.clone()), steps: cut };
-        if let Some(done) = steps.carry_out(plan).await? {
+        if let Some(done) = steps.execute_plan(plan).await? {
             return Ok(done);
         }
     }
@@ -155,13 +155,13 @@ struct RetriableJobs {
 
 /// Searches in short reads, each of which begins after the last, until it has enough jobs or none is left.
 async fn find(call: &Call, retry: &RetryJobs) -> Result<RetriableJobs, Unavailable> {
-    let (mut search, mut has_skipped_many) = (RetrySearch::within(call.reach()), false);
+    let (mut search, mut has_skipped_many) = (RetrySearch::restricted(call.restriction()), false);
     loop {
         let consistency =
             if has_skipped_many { Consistency::Stale } else { Consistency::Linearizable };
         let looked = |state: &State| {
             state.search_retriable(retry, &mut search);
-            search.next.is_none().then(|| (named(state, &search), how_many(state, retry)))
+            search.next.is_none().then(|| (named(state, &search), count_retriable(state, retry)))
         };
         let ValueAtRevision { value, rev } =
             call.server.handle.read(consistency, call.hold, looked).await?;
@@ -180,7 +180,7 @@ fn named(state: &State, search: &RetrySearch) -> Vec<(JobId, usize)> {
     ids.map(|job| (job.clone(), state.dependency_count(&job))).collect()
 }
 
-fn how_many(state: &State, retry: &RetryJobs) -> Option<usize> {
+fn count_retriable(state: &State, retry: &RetryJobs) -> Option<usize> {
     let count = state.queue(&retry.queue)?.totals.by_status.get(&retry.state).copied().unwrap_or(0);
     Some(usize::try_from(count).unwrap_or(usize::MAX))
 }
@@ -194,7 +194,7 @@ async fn check_job(
     dependencies: Dependencies,
     request_id: Option<&RequestId>,
 ) -> Result<ValueAtRevision<Option<RecordVersion>>, Failure> {
-    let reach = call.reach();
+    let restriction = call.restriction();
     let action = if request.fresh || request.from.is_some() || !request.only.is_empty() {
         Action::RetryFrom { job: job.clone(), from: None, dependencies }
     } else {
@@ -205,8 +205,8 @@ async fn check_job(
         if request_id.is_some_and(|id| state.remembers_operation(id)) {
             return Ok(None);
         }
-        if let Some(reach) = &reach {
-            state.check_within(reach, &action)?;
+        if let Some(queue_restriction) = &restriction {
+            state.check_action_restriction(queue_restriction, &action)?;
         }
         if let Some(expected) = call.precondition.filter(|_| state.version() >= Version::TENTH.0) {
             state.check_precondition(&action, expected)?;
@@ -252,14 +252,14 @@ async fn dry_run_of(
             let rev = check_job(call, work_id, request, dependencies, None).await?.rev;
             (vec![work_id.clone()], false, rev)
         }
-        Retried::Jobs(asked) => {
-            let retry = command::retry_jobs(asked.clone());
+        Retried::Jobs(selection) => {
+            let retry = command::retry_jobs(selection.clone());
             let RetriableJobs { jobs, in_state, is_full, rev, .. } = find(call, &retry).await?;
             let Some(in_state) = in_state else {
                 return Err(refused(Rejection::QueueNotFound { queue: retry.queue }, rev));
             };
             let more = in_state > jobs.len();
-            let is_whole = !is_full && jobs.len() < asked.limit as usize;
+            let is_whole = !is_full && jobs.len() < selection.limit as usize;
             skipped = (more && is_whole).then(|| in_state - jobs.len());
             (jobs.into_iter().map(|(job, _)| job).collect(), more, rev)
         }

@@ -181,7 +181,7 @@ pub(super) fn table() -> Vec<(&'static str, Vec<Route>)> {
 fn jobs() -> Vec<Route> {
     vec![
         Route::new(Method::POST, "/work/add", ADD, jobs::add)
-            .confined()
+            .for_restricted_tokens()
             .takes_turns()
             .fails(ADDS)
             .with_summary("Adds a job. The status is 201, or 200 if the job already existed or the add was merged.")
@@ -190,7 +190,7 @@ fn jobs() -> Vec<Route> {
             .returns::<AddResponse>()
             .with_statuses(&[201, 200]),
         Route::new(Method::POST, "/work/add_batch", ADD, jobs::add_batch)
-            .confined()
+            .for_restricted_tokens()
             .takes_turns()
             .fails(ADDS)
             .with_summary("Adds up to 1000 jobs: all or none, or each independently.")
@@ -198,14 +198,14 @@ fn jobs() -> Vec<Route> {
             .takes_idempotency_key()
             .returns::<AddBatchResponse>(),
         Route::new(Method::POST, "/work/cancel", CHANGE, jobs::cancel)
-            .confined()
+            .for_restricted_tokens()
             .audits_jobs(&["work_id"])
             .fails(&[Code::NotFound, Code::WrongState])
             .with_summary("Cancels an unfinished job. Its worker's token becomes invalid at once.")
             .takes::<CancelRequest>()
             .returns::<SettleResponse>(),
         Route::new(Method::POST, "/work/retry", CHANGE, retry::retry)
-            .confined()
+            .for_restricted_tokens()
             .audits_jobs(&["work_id", "force", "queue", "state", "limit", "dry_run"])
             .fails(&[Code::NotFound, Code::WrongState, Code::IdConflict, Code::QueueFull])
             .with_summary("Retries one finished job, or several of a queue.")
@@ -214,7 +214,7 @@ fn jobs() -> Vec<Route> {
             .takes_idempotency_key()
             .returns::<RetryResponse>(),
         Route::new(Method::POST, "/work/discard", CHANGE, erase::discard)
-            .confined()
+            .for_restricted_tokens()
             .audits(&["work_id", "queue", "limit"])
             .fails(&[Code::NotFound, Code::WrongState, Code::IdConflict])
             .with_summary("Erases one finished job, or the failed jobs of a queue, oldest first.")
@@ -223,22 +223,22 @@ fn jobs() -> Vec<Route> {
             .takes_idempotency_key()
             .returns::<DiscardResponse>(),
         Route::new(Method::GET, "/work/list", READ, list::list)
-            .confined()
+            .for_restricted_tokens()
             .with_summary("Lists the jobs that meet all conditions, oldest or newest first, page by page.")
             .query::<PageQuery>(&[FILTER_QUERY, &["limit", "after", "consistency", "order", "brief", "preview", "retrying", "archived"]].concat())
             .returns::<ListResponse>(),
         Route::new(Method::GET, "/work/count", READ, bulk::count)
-            .confined()
+            .for_restricted_tokens()
             .with_summary("Counts the jobs that meet all conditions.")
             .query::<CountQuery>(&[FILTER_QUERY, &["limit", "consistency", "by", "retrying", "archived"]].concat())
             .returns::<CountResponse>(),
         Route::new(Method::GET, "/work/errors", READ, bulk::errors)
-            .confined()
+            .for_restricted_tokens()
             .with_summary("Groups the errors of failed jobs, the most frequent first.")
             .query::<ListQuery>(&[FILTER_QUERY, &["limit", "consistency"]].concat())
             .returns::<ErrorsResponse>(),
         Route::new(Method::POST, "/work/change", CHANGE, bulk::change)
-            .confined()
+            .for_restricted_tokens()
             .audits_jobs(&["work_id"])
             .fails(CHANGES)
             .with_summary("Changes a job that no worker holds.")
@@ -247,7 +247,7 @@ fn jobs() -> Vec<Route> {
             .takes_idempotency_key()
             .returns::<ChangeResponse>(),
         Route::new(Method::POST, "/work/bulk", MANAGE, bulk::bulk)
-            .confined()
+            .for_restricted_tokens()
             .audits(BULK_AUDIT)
             .fails(&[Code::IdConflict, Code::WrongState, Code::DiskFull, Code::MemoryFull])
             .with_summary("Retries, cancels, discards or changes all jobs that meet the conditions.")
@@ -260,32 +260,32 @@ fn jobs() -> Vec<Route> {
 fn job_reads() -> Vec<Route> {
     vec![
         Route::new(Method::GET, "/work/history", READ, history::history)
-            .confined()
+            .for_restricted_tokens()
             .with_summary("Lists finished jobs, the latest first.")
             .query::<HistoryQuery>(HISTORY_QUERY)
             .returns::<HistoryResponse>(),
         Route::new(Method::GET, "/work/get/{work_id}", READ, read::get)
-            .confined()
+            .for_restricted_tokens()
             .fails(&[Code::NotFound, Code::TooManyWaiters])
             .with_summary("Shows a job. Can wait until it ends or changes.")
-            .of::<JobId>()
+            .with_request_type::<JobId>()
             .query::<GetQuery>(&["wait_ms", "consistency", "related", "after", "omit_payload"])
             .returns::<GetResponse>(),
-        Route::new(Method::GET, "/work/why/{work_id}", READ, why::of_job)
-            .confined()
+        Route::new(Method::GET, "/work/why/{work_id}", READ, why::explain_job)
+            .for_restricted_tokens()
             .fails(&[Code::NotFound])
             .with_summary("Explains why a job isn't running.")
-            .of::<JobId>()
+            .with_request_type::<JobId>()
             .query::<ReadQuery>(&["consistency"])
             .returns::<WhyResponse>(),
         Route::new(Method::GET, "/work/status", READ, read::status)
-            .confined()
+            .for_restricted_tokens()
             .with_summary("Counts the jobs by state, type and queue.")
             .query::<ReadQuery>(&["consistency"])
             .returns::<WorkStatus>(),
         Route::new(Method::GET, "/work/for-node/{node_id}", READ, read::for_node)
             .with_summary("Lists the jobs that a worker holds, the oldest lease first.")
-            .of::<WorkerId>()
+            .with_request_type::<WorkerId>()
             .query::<ReadQuery>(&["consistency"])
             .returns::<ForNodeResponse>(),
     ]
@@ -323,7 +323,7 @@ fn retention() -> Vec<Route> {
 fn statistics() -> Vec<Route> {
     vec![
         Route::new(Method::GET, "/rates", READ, statistics::rates)
-            .confined()
+            .for_restricted_tokens()
             .with_summary(
                 "Shows how many jobs were added, completed and failed over time, for up to a day.",
             )
@@ -350,7 +350,7 @@ fn statistics() -> Vec<Route> {
 fn leases() -> Vec<Route> {
     vec![
         Route::new(Method::POST, "/work/claim", CLAIM, claims::claim)
-            .confined()
+            .for_restricted_tokens()
             .fails(&[Code::StaleSession, Code::IdConflict, Code::TooManyWaiters])
             .with_summary("Gives a worker the next ready job. Supports long polling.")
             .query::<ClaimRequest>(CLAIM_QUERY)
@@ -358,7 +358,7 @@ fn leases() -> Vec<Route> {
             .takes_idempotency_key()
             .returns::<ClaimResponse>(),
         Route::new(Method::POST, "/work/claim_batch", CLAIM, claims::claim_batch)
-            .confined()
+            .for_restricted_tokens()
             .fails(&[Code::StaleSession, Code::IdConflict, Code::TooManyWaiters])
             .with_summary("Gives a worker up to `max` ready jobs. Supports long polling.")
             .query::<ClaimRequest>(&[CLAIM_QUERY, &["max"]].concat())
@@ -366,13 +366,13 @@ fn leases() -> Vec<Route> {
             .takes_idempotency_key()
             .returns::<ClaimBatchResponse>(),
         Route::new(Method::POST, "/work/start", CLAIM, settle::start)
-            .confined()
+            .for_restricted_tokens()
             .fails(&[Code::NotFound, Code::StaleToken])
             .with_summary("Marks a claimed job as `running`. The first heartbeat does the same.")
             .takes::<StartRequest>()
             .returns::<SettleResponse>(),
         Route::new(Method::POST, "/work/heartbeat", CLAIM, settle::heartbeat)
-            .confined()
+            .for_restricted_tokens()
             .fails(&[Code::PayloadTooLarge, Code::TooManyWaiters])
             .with_summary(
                 "Extends a worker's leases, and reports cancelled jobs. Can wait for a change.",
@@ -380,7 +380,7 @@ fn leases() -> Vec<Route> {
             .takes::<HeartbeatRequest>()
             .returns::<HeartbeatResponse>(),
         Route::new(Method::POST, "/work/complete", CLAIM, settle::complete)
-            .confined()
+            .for_restricted_tokens()
             .fails(&[
                 Code::DiskFull,
                 Code::MemoryFull,
@@ -394,19 +394,19 @@ fn leases() -> Vec<Route> {
             .takes::<CompleteRequest>()
             .returns::<SettleResponse>(),
         Route::new(Method::POST, "/work/complete_batch", CLAIM, settle::complete_batch)
-            .confined()
+            .for_restricted_tokens()
             .fails(&[Code::PayloadTooLarge, Code::DiskFull, Code::MemoryFull])
             .with_summary("Completes up to 1000 jobs, each independently.")
             .takes::<CompleteBatchRequest>()
             .returns::<CompleteBatchResponse>(),
         Route::new(Method::POST, "/work/fail", CLAIM, settle::fail)
-            .confined()
+            .for_restricted_tokens()
             .fails(&[Code::NotFound, Code::StaleToken])
             .with_summary("Reports a failed attempt. The job is retried, or fails permanently.")
             .takes::<FailRequest>()
             .returns::<SettleResponse>(),
         Route::new(Method::POST, "/work/release", CLAIM, settle::release)
-            .confined()
+            .for_restricted_tokens()
             .fails(&[Code::NotFound, Code::StaleToken])
             .with_summary("Returns a job to its queue. The attempt doesn't count.")
             .takes::<ReleaseRequest>()
@@ -417,24 +417,24 @@ fn leases() -> Vec<Route> {
 fn output() -> Vec<Route> {
     vec![
         Route::new(Method::POST, "/work/logs", CLAIM, logs::write)
-            .confined()
+            .for_restricted_tokens()
             .fails(&[Code::WrongState, Code::PayloadTooLarge])
             .with_summary("Stores pieces of the output of attempts on two servers, outside Raft.")
             .takes::<WriteLogsRequest>()
             .returns::<WriteLogsResponse>(),
         Route::new(Method::GET, "/work/logs/{work_id}", READ, logs::get)
-            .confined()
+            .for_restricted_tokens()
             .fails(&[Code::NotFound, Code::WrongState])
             .with_summary("Returns up to 1 MiB of a job's output, merged from all servers.")
-            .of::<JobId>()
+            .with_request_type::<JobId>()
             .query::<LogsQuery>(&["token", "offset", "tail_bytes"])
             .returns::<LogsResponse>(),
         Route::new(Method::DELETE, "/work/logs/{work_id}", MANAGE, logs::delete)
-            .confined()
+            .for_restricted_tokens()
             .audits(&[])
             .fails(&[Code::NotFound, Code::WrongState])
             .with_summary("Deletes a job's output on all servers that respond.")
-            .of::<JobId>()
+            .with_request_type::<JobId>()
             .returns::<DeleteLogsResponse>(),
     ]
 }
@@ -450,26 +450,26 @@ fn steps() -> Vec<Route> {
     ];
     vec![
         Route::new(Method::GET, "/work/saved/{work_id}", &[Scope::Read, Scope::Claim], saved::get)
-            .confined()
+            .for_restricted_tokens()
             .fails(&[Code::NotFound, Code::StaleToken, Code::WrongState])
             .with_summary("Returns a job's saved steps, waits and last checkpoint.")
-            .of::<JobId>()
+            .with_request_type::<JobId>()
             .query::<SavedQuery>(&["token", "name", "workflow", "messages"])
             .returns::<SavedResponse>(),
         Route::new(Method::POST, "/work/proceed", CLAIM, proceed::proceed)
-            .confined()
+            .for_restricted_tokens()
             .fails(SAVES)
             .with_summary("Checks that a workflow's run is on the job's path, before it starts a step, waits or ends.")
             .takes::<ProceedRequest>()
             .returns::<ProceedResponse>(),
         Route::new(Method::POST, "/work/save", CLAIM, saved::save)
-            .confined()
+            .for_restricted_tokens()
             .fails(SAVES)
             .with_summary("Saves the result or the error of a step, or a checkpoint.")
             .takes::<SaveRequest>()
             .returns::<SaveResponse>(),
         Route::new(Method::POST, "/work/wait", CLAIM, saved::wait)
-            .confined()
+            .for_restricted_tokens()
             .fails(SAVES)
             .with_summary(
                 "Returns a message or the timeout, or releases the job until one of them comes.",
@@ -477,7 +477,7 @@ fn steps() -> Vec<Route> {
             .takes::<WaitRequest>()
             .returns::<WaitResponse>(),
         Route::new(Method::POST, "/work/send", CHANGE, messages::send)
-            .confined()
+            .for_restricted_tokens()
             .audits_jobs(&["work_id", "topic"])
             .fails(&[Code::NotFound, Code::WrongState, Code::QueueFull, Code::PayloadTooLarge, Code::DiskFull, Code::MemoryFull])
             .with_summary("Adds a message to a job's mailbox, and wakes the job if it waits for the topic.")
@@ -485,29 +485,29 @@ fn steps() -> Vec<Route> {
             .takes_idempotency_key()
             .returns::<SendResponse>(),
         Route::new(Method::POST, "/work/wake", CHANGE, messages::wake)
-            .confined()
+            .for_restricted_tokens()
             .audits_jobs(&["work_id", "name"])
             .fails(&[Code::NotFound, Code::WrongState, Code::DiskFull, Code::MemoryFull])
             .with_summary("Ends a sleep that a job has reached.")
             .takes::<WakeRequest>()
             .returns::<WakeResponse>(),
         Route::new(Method::POST, "/work/restart", CLAIM, saved::restart)
-            .confined()
+            .for_restricted_tokens()
             .fails(SAVES)
             .with_summary("Replaces a job's steps and waits with a checkpoint, and releases the job.")
             .takes::<RestartRequest>()
             .returns::<SettleResponse>(),
         Route::new(Method::POST, "/work/children", &[Scope::Work, Scope::Add, Scope::Claim], children::add)
-            .confined()
+            .for_restricted_tokens()
             .fails(&[Code::NotFound, Code::StaleToken, Code::WrongState, Code::IdConflict, Code::PayloadTooLarge, Code::QueueFull, Code::DiskFull, Code::MemoryFull])
             .with_summary("Adds up to 1000 children to a job (scope `claim`) or to a batch (scope `add`).")
             .takes::<AddChildrenRequest>()
             .returns::<AddChildrenResponse>(),
         Route::new(Method::GET, "/work/children/{work_id}", &[Scope::Read, Scope::Claim], children::list)
-            .confined()
+            .for_restricted_tokens()
             .fails(&[Code::NotFound, Code::StaleToken, Code::WrongState])
             .with_summary("Lists the children of a job or a batch with their outcomes, page by page.")
-            .of::<JobId>()
+            .with_request_type::<JobId>()
             .query::<ChildrenQuery>(&["name", "state", "after", "limit", "token"])
             .returns::<ChildrenResponse>(),
     ]
@@ -515,42 +515,42 @@ fn steps() -> Vec<Route> {
 
 fn queues() -> Vec<Route> {
     let operation = |route: Route, summary| {
-        let route = route.with_summary(summary).of::<QueueName>();
+        let route = route.with_summary(summary).with_request_type::<QueueName>();
         route.may_take::<OperationRequest>().takes_idempotency_key().returns::<QueueOperated>()
     };
     vec![
         Route::new(Method::GET, "/queues", READ, queues::list)
-            .confined()
+            .for_restricted_tokens()
             .with_summary("Lists the queues by name, with their settings and counts.")
             .query::<NamesQuery<QueueName>>(NAMES_QUERY)
             .returns::<QueuesResponse>(),
         Route::new(Method::GET, "/queues/{name}", READ, queues::get)
-            .confined()
+            .for_restricted_tokens()
             .fails(&[Code::NotFound])
             .with_summary("Shows a queue.")
-            .of::<QueueName>()
+            .with_request_type::<QueueName>()
             .query::<ReadQuery>(&["consistency"])
             .returns::<QueueResponse>(),
-        Route::new(Method::GET, "/queues/{name}/why", READ, why::of_queue)
-            .confined()
+        Route::new(Method::GET, "/queues/{name}/why", READ, why::explain_queue)
+            .for_restricted_tokens()
             .fails(&[Code::NotFound])
             .with_summary("Explains why the next job of a queue isn't running.")
-            .of::<QueueName>()
+            .with_request_type::<QueueName>()
             .query::<ReadQuery>(&["consistency"])
             .returns::<WhyResponse>(),
         Route::new(Method::GET, "/queues/{name}/shares", READ, queues::shares)
-            .confined()
+            .for_restricted_tokens()
             .fails(&[Code::NotFound])
             .with_summary("Lists the shares of a queue that are paused or at a limit.")
-            .of::<QueueName>()
+            .with_request_type::<QueueName>()
             .query::<NamesQuery<ShareName>>(&["limit", "after", "consistency"])
             .returns::<SharesResponse>(),
         Route::new(Method::PUT, "/queues/{name}", MANAGE, queues::set)
-            .confined()
+            .for_restricted_tokens()
             .audits(QUEUE_AUDIT)
             .fails(&[Code::NotFound, Code::WrongState, Code::IdConflict])
             .with_summary("Changes a queue's settings, or creates the queue.")
-            .of::<QueueName>()
+            .with_request_type::<QueueName>()
             .may_take::<SetQueueRequest>()
             .takes_precondition()
             .takes_idempotency_key()
@@ -558,14 +558,14 @@ fn queues() -> Vec<Route> {
             .with_statuses(&[200, 201]),
         operation(
             Route::new(Method::DELETE, "/queues/{name}", CHANGE, queues::delete)
-                .confined()
+                .for_restricted_tokens()
                 .audits(&[])
                 .fails(&[Code::NotFound, Code::WrongState, Code::IdConflict]),
             "Deletes a queue without unfinished jobs, and its settings.",
         ),
         operation(
             Route::new(Method::POST, "/queues/{name}/pause", MANAGE, queues::pause)
-                .confined()
+                .for_restricted_tokens()
                 .audits(&["share", "for_ms"])
                 .fails(&[Code::NotFound, Code::IdConflict]),
             "Pauses a queue or one of its shares: workers get no more of its jobs, and keep those that they hold.",
@@ -573,7 +573,7 @@ fn queues() -> Vec<Route> {
         .may_take_wider::<OperationRequest, PauseQueueRequest>(),
         operation(
             Route::new(Method::POST, "/queues/{name}/resume", MANAGE, queues::resume)
-                .confined()
+                .for_restricted_tokens()
                 .audits(&["share"])
                 .fails(&[Code::NotFound, Code::IdConflict]),
             "Resumes a queue or one of its shares: workers get its jobs again.",
@@ -581,7 +581,7 @@ fn queues() -> Vec<Route> {
         .may_take_wider::<OperationRequest, ResumeQueueRequest>(),
         operation(
             Route::new(Method::POST, "/queues/{name}/purge", MANAGE, queues::purge)
-                .confined()
+                .for_restricted_tokens()
                 .audits(&[])
                 .fails(&[Code::NotFound, Code::IdConflict]),
             "Cancels all unfinished jobs of a queue. Their workers' tokens become invalid at once.",
@@ -591,28 +591,28 @@ fn queues() -> Vec<Route> {
 
 fn schedules() -> Vec<Route> {
     let operation = |route: Route, summary| {
-        let route = route.with_summary(summary).of::<ScheduleName>();
+        let route = route.with_summary(summary).with_request_type::<ScheduleName>();
         route.may_take::<OperationRequest>().takes_idempotency_key().returns::<ScheduleOperated>()
     };
     vec![
         Route::new(Method::GET, "/schedules", READ, schedules::list)
-            .confined()
+            .for_restricted_tokens()
             .with_summary("Lists the schedules by name, each with its next times.")
             .query::<SchedulesQuery>(&["limit", "after", "consistency", "times"])
             .returns::<SchedulesResponse>(),
         Route::new(Method::GET, "/schedules/{name}", READ, schedules::get)
-            .confined()
+            .for_restricted_tokens()
             .fails(&[Code::NotFound])
             .with_summary("Shows a schedule and its next times.")
-            .of::<ScheduleName>()
+            .with_request_type::<ScheduleName>()
             .query::<GetScheduleQuery>(&["times", "consistency"])
             .returns::<ScheduleResponse>(),
         Route::new(Method::PUT, "/schedules/{name}", SCHEDULE, schedules::set)
-            .confined()
+            .for_restricted_tokens()
             .audits(SCHEDULE_AUDIT)
             .fails(&[Code::NotFound, Code::WrongState, Code::IdConflict])
             .with_summary("Creates a schedule (201) or replaces it (200). Its queue can't change.")
-            .of::<ScheduleName>()
+            .with_request_type::<ScheduleName>()
             .takes::<SetScheduleRequest>()
             .takes_precondition()
             .takes_idempotency_key()
@@ -620,7 +620,7 @@ fn schedules() -> Vec<Route> {
             .with_statuses(&[200, 201]),
         operation(
             Route::new(Method::DELETE, "/schedules/{name}", MANAGE, schedules::delete)
-                .confined()
+                .for_restricted_tokens()
                 .audits(&[])
                 .takes_precondition()
                 .fails(&[Code::NotFound, Code::WrongState, Code::IdConflict]),
@@ -628,21 +628,21 @@ fn schedules() -> Vec<Route> {
         ),
         operation(
             Route::new(Method::POST, "/schedules/{name}/pause", MANAGE, schedules::pause)
-                .confined()
+                .for_restricted_tokens()
                 .audits(&[])
                 .fails(&[Code::NotFound, Code::IdConflict]),
             "Pauses a schedule: it adds no jobs.",
         ),
         operation(
             Route::new(Method::POST, "/schedules/{name}/resume", MANAGE, schedules::resume)
-                .confined()
+                .for_restricted_tokens()
                 .audits(&[])
                 .fails(&[Code::NotFound, Code::IdConflict]),
             "Resumes a schedule. Times that passed during the pause get no job.",
         ),
         operation(
             Route::new(Method::POST, "/schedules/{name}/run", MANAGE, schedules::run)
-                .confined()
+                .for_restricted_tokens()
                 .audits(&[])
                 .fails(&[Code::NotFound, Code::IdConflict, Code::QueueFull]),
             "Adds a schedule's job now, in addition to its regular times.",
@@ -652,12 +652,12 @@ fn schedules() -> Vec<Route> {
 
 fn workers() -> Vec<Route> {
     let operation = |route: Route, summary| {
-        let route = route.with_summary(summary).of::<WorkerId>();
+        let route = route.with_summary(summary).with_request_type::<WorkerId>();
         route.may_take::<OperationRequest>().takes_idempotency_key().returns::<WorkerOperated>()
     };
     vec![
         Route::new(Method::POST, "/work/announce", CLAIM, workers::announce)
-            .confined()
+            .for_restricted_tokens()
             .fails(&[Code::WrongState, Code::DiskFull, Code::MemoryFull])
             .with_summary("Reports a worker's concurrency or its clean stop, for `GET /workers`.")
             .takes::<AnnounceRequest>()
@@ -669,7 +669,7 @@ fn workers() -> Vec<Route> {
         Route::new(Method::GET, "/workers/{node_id}", READ, workers::get)
             .fails(&[Code::NotFound])
             .with_summary("Shows a worker.")
-            .of::<WorkerId>()
+            .with_request_type::<WorkerId>()
             .query::<ReadQuery>(&["consistency"])
             .returns::<WorkerResponse>(),
         operation(
@@ -701,7 +701,7 @@ fn node() -> Vec<Route> {
             .with_summary("Returns the certificates of the cluster's authorities as PEM, for clients without a pinned token.")
             .returns_media(ca::PEM),
         Route::new(Method::GET, "/status", READ, cluster::status)
-            .confined()
+            .for_restricted_tokens()
             .with_summary("Shows the server, its cluster, the number of jobs, and all current problems.")
             .query::<StatusQuery>(&["queues"])
             .returns::<NodeStatus>(),
@@ -724,12 +724,12 @@ fn node() -> Vec<Route> {
             .with_summary("Returns the gossip keys, for workers that take part in gossip.")
             .returns::<GossipKeysResponse>(),
         Route::new(Method::GET, "/aws-key", ANY, tokens::aws_key)
-            .confined()
+            .for_restricted_tokens()
             .fails(&[Code::Forbidden])
             .with_summary("Returns the AWS access key of the caller's own token, for programs that use SQS.")
             .returns::<AwsKeyResponse>(),
         Route::new(Method::GET, "/events", READ, events::events)
-            .confined()
+            .for_restricted_tokens()
             .fails(&[Code::TooManyWaiters])
             .with_summary("Streams events of jobs, servers and workers as server-sent events.")
             .query::<EventsQuery>(EVENTS_QUERY)
@@ -738,7 +738,7 @@ fn node() -> Vec<Route> {
             .with_summary("Returns the server's metrics as OpenMetrics text, which Prometheus reads.")
             .returns_media(metrics::OPEN_METRICS),
         Route::new(Method::GET, "/openapi.json", READ, openapi::openapi)
-            .confined()
+            .for_restricted_tokens()
             .with_summary("Returns this API as an OpenAPI document.")
             .returns_media("application/json"),
         Route::new(Method::GET, "/", EVERYONE, dashboard::page)
@@ -830,7 +830,7 @@ fn tokens() -> Vec<Route> {
             .with_summary(
                 "Revokes an access token. Every server refuses it as soon as it has applied this.",
             )
-            .of::<TokenName>()
+            .with_request_type::<TokenName>()
             .may_take::<OperationRequest>()
             .takes_idempotency_key()
             .returns::<RevokeTokenResponse>(),
@@ -930,8 +930,8 @@ impl Router {
     ) -> Result<RouteMatch<'_>, Box<Response>> {
         let Ok(matched) = self.0.at(path) else { return self.find_without_slashes(method, path) };
         let PathRoutes { routes } = matched.value;
-        let wanted = if *method == Method::HEAD { &Method::GET } else { method };
-        let Some(route) = routes.iter().find(|route| route.method == *wanted) else {
+        let target = if *method == Method::HEAD { &Method::GET } else { method };
+        let Some(route) = routes.iter().find(|route| route.method == *target) else {
             return Err(wrong_method(method, path, routes).into());
         };
         let parameter = matched.params.iter().next().map(|(_, value)| value.to_owned());

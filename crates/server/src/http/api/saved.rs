@@ -31,7 +31,7 @@ pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
     let work_id = call.named("work_id", JobId::parse)?;
     let SavedQuery { token, name, workflow, messages } = SavedQuery::parse(call.query.as_deref())?;
     if token.is_none() {
-        call.caller.must_have(READ)?;
+        call.caller.require_scope(READ)?;
     }
     let is_wanted = |other: &StepName| name.as_ref().is_none_or(|name| name == other);
     let more = |state: &State| {
@@ -53,12 +53,12 @@ pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
     };
     let steps = saved.steps().iter().filter(|step| is_wanted(&step.name));
     let waits = reached_waits(&saved).filter(|wait| is_wanted(wait.name));
-    let errors = saved.errors().filter(|it| is_wanted(&it.error.name));
+    let errors = saved.errors().filter(|error| is_wanted(&error.error.name));
     let order = || saved.order().into_iter().filter(|(_, name)| is_wanted(name));
     let optional = || saved.optional().into_iter().filter(|(_, name)| is_wanted(name));
     let body = SavedResponse {
         errors: workflow
-            .then(|| errors.map(|it| (it.error.name.clone(), saved_error(&it))).collect()),
+            .then(|| errors.map(|error| (error.error.name.clone(), saved_error(&error))).collect()),
         order: workflow.then(|| order().map(|(kind, name)| (kind, name.clone())).collect()),
         optional: workflow.then(|| optional().map(|(kind, name)| (kind, name.clone())).collect()),
         started: saved.started().filter(|name| workflow && is_wanted(name)).cloned().collect(),
@@ -70,20 +70,22 @@ pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
         work_id,
         steps: steps.map(|step| (step.name.clone(), json(Some(&step.value)))).collect(),
         waits: waits
-            .map(|it| {
+            .map(|wait| {
                 (
-                    it.name.clone(),
+                    wait.name.clone(),
                     SavedWait {
-                        status: it.status,
-                        value: value_of(&it),
-                        read: it.is_read,
-                        children: it.children.map(Into::into),
+                        status: wait.status,
+                        value: value_of(&wait),
+                        read: wait.is_read,
+                        children: wait.children.map(Into::into),
                     },
                 )
             })
             .collect(),
-        checkpoint: json(saved.checkpoint().filter(|_| name.is_none()).map(|it| &*it.value)),
-        number: saved.checkpoint().map_or(0, |it| it.number),
+        checkpoint: json(
+            saved.checkpoint().filter(|_| name.is_none()).map(|checkpoint| &*checkpoint.value),
+        ),
+        number: saved.checkpoint().map_or(0, |checkpoint| checkpoint.number),
         rev,
     };
     Ok(Reply::ok(&body).at(rev).seen(Freshness::Linearizable))
@@ -105,29 +107,29 @@ fn topics_of(wait: &WaitView<'_>) -> Vec<StepName> {
 
 /// What `GET /work/get/{work_id}` shows. `None` if the job has saved nothing.
 pub(super) fn summary(job: &JobId, saved: &SavedView) -> Option<SavedSummary> {
-    let step = |it: &NamedValue| StepSummary {
-        name: it.name.clone(),
-        bytes: it.value.len(),
-        saved_at_ms: it.at.0,
+    let step = |value: &NamedValue| StepSummary {
+        name: value.name.clone(),
+        bytes: value.value.len(),
+        saved_at_ms: value.at.0,
     };
-    let waits = reached_waits(saved).map(|it| WaitSummary {
-        name: it.name.clone(),
-        status: it.status,
-        sleep: it.is_sleep,
-        until_ms: it.until.map(|at| at.0),
-        topics: topics_of(&it),
-        children: it.children.map(Into::into),
+    let waits = reached_waits(saved).map(|wait| WaitSummary {
+        name: wait.name.clone(),
+        status: wait.status,
+        sleep: wait.is_sleep,
+        until_ms: wait.until.map(|at| at.0),
+        topics: topics_of(&wait),
+        children: wait.children.map(Into::into),
     });
-    let failed_steps = saved.errors().map(|it| FailedStep {
-        name: it.error.name.clone(),
-        error: saved_error(&it),
-        reruns: it.reruns,
-        saved_at_ms: it.error.at.0,
+    let failed_steps = saved.errors().map(|error| FailedStep {
+        name: error.error.name.clone(),
+        error: saved_error(&error),
+        reruns: error.reruns,
+        saved_at_ms: error.error.at.0,
     });
-    let unread_messages = saved.messages().iter().map(|it| UnreadMessage {
-        topic: it.topic.clone(),
-        bytes: it.value.len(),
-        sent_at_ms: it.at.0,
+    let unread_messages = saved.messages().iter().map(|message| UnreadMessage {
+        topic: message.topic.clone(),
+        bytes: message.value.len(),
+        sent_at_ms: message.at.0,
     });
     let unread_signals = saved.unread_signals().map(|signal| UnreadMessage {
         topic: signal.name.clone(),
@@ -144,9 +146,9 @@ pub(super) fn summary(job: &JobId, saved: &SavedView) -> Option<SavedSummary> {
         steps: saved.steps().iter().map(step).collect(),
         waits: waits.collect(),
         waiting_for: saved.waiting_for.clone(),
-        checkpoint: json(saved.checkpoint().map(|it| &*it.value)),
-        number: saved.checkpoint().map_or(0, |it| it.number),
-        checkpoint_at_ms: saved.checkpoint().map(|it| it.at.0),
+        checkpoint: json(saved.checkpoint().map(|checkpoint| &*checkpoint.value)),
+        number: saved.checkpoint().map_or(0, |checkpoint| checkpoint.number),
+        checkpoint_at_ms: saved.checkpoint().map(|checkpoint| checkpoint.at.0),
     })
 }
 
@@ -163,10 +165,10 @@ fn saved_error(&StepErrorView { error, retry_in_ms, .. }: &StepErrorView<'_>) ->
 pub(super) async fn save(mut call: Call) -> Result<Reply, Failure> {
     let SaveRequest { work_id, token, target, value, workflow, error } =
         SaveRequest::parse(&call.body_alone()?)?;
-    let holding = LeaseRef { job: work_id.clone(), token };
-    let value = within_limit(&call, &holding, value).await?;
+    let lease = LeaseRef { job: work_id.clone(), token };
+    let value = within_limit(&call, &lease, value).await?;
     let save = Save {
-        holding: holding.clone(),
+        lease: lease.clone(),
         value: error.as_ref().map_or(value.get(), |error| &error.message).into(),
         target: match (target.clone(), error) {
             (
@@ -184,17 +186,17 @@ pub(super) async fn save(mut call: Call) -> Result<Reply, Failure> {
             (SaveTarget::Checkpoint { number }, _) => state::SaveTarget::Checkpoint(number),
         },
     };
-    let (reply, rev) = submit(&call, &holding, Command::Save(Box::new(save))).await?;
-    let (once, is_same, retry_in_ms) = match reply {
-        CommandReply::Saved { once, is_same } => (once, is_same, None),
-        CommandReply::ErrorSaved { once, retry_in_ms } => (once, true, retry_in_ms),
+    let (reply, rev) = submit(&call, &lease, Command::Save(Box::new(save))).await?;
+    let (effect, is_same, retry_in_ms) = match reply {
+        CommandReply::Saved { effect, is_same } => (effect, is_same, None),
+        CommandReply::ErrorSaved { effect, retry_in_ms } => (effect, true, retry_in_ms),
         _ => return Err(Unavailable::OutcomeUnknown.into()),
     };
     let (value, number) = match target {
         SaveTarget::Step { .. } if workflow => (json(None), None),
         SaveTarget::Step { .. } if is_same => (value, None),
         SaveTarget::Step { step } => {
-            (stored_value(&call, &holding, None, |saved| named(saved.steps(), &step)).await?, None)
+            (stored_value(&call, &lease, None, |saved| named(saved.steps(), &step)).await?, None)
         }
         SaveTarget::Checkpoint { number } => (json(None), Some(number)),
     };
@@ -204,7 +206,7 @@ pub(super) async fn save(mut call: Call) -> Result<Reply, Failure> {
         value,
         number,
         retry_in_ms,
-        duplicate: once == CallEffect::Duplicate,
+        duplicate: effect == CallEffect::Duplicate,
         rev,
     };
     Ok(Reply::ok(&body).at(rev))
@@ -223,9 +225,9 @@ pub(super) async fn wait(mut call: Call) -> Result<Reply, Failure> {
         close: closes,
         wake_in_ms,
     } = WaitRequest::parse(&call.body_alone()?)?;
-    let holding = LeaseRef { job: work_id.clone(), token };
+    let lease = LeaseRef { job: work_id.clone(), token };
     let wait = Wait {
-        holding: holding.clone(),
+        lease: lease.clone(),
         name: name.clone(),
         timeout_ms: timeout_ms.unwrap_or(WAIT_TIMEOUT_MS_MAX),
         is_sleep: sleep,
@@ -233,18 +235,21 @@ pub(super) async fn wait(mut call: Call) -> Result<Reply, Failure> {
     };
     let is_receive = !topics.is_empty();
     let command = if workflow {
-        Command::WaitWith(Box::new(WorkflowWait { wait, topics, closes, wake_in_ms }))
+        Command::WorkflowWait(Box::new(WorkflowWait { wait, topics, closes, wake_in_ms }))
     } else {
         Command::Wait(Box::new(wait))
     };
-    let (CommandReply::Waited { once, status }, rev) = submit(&call, &holding, command).await?
+    let (CommandReply::Waited { effect, status }, rev) = submit(&call, &lease, command).await?
     else {
         return Err(Unavailable::OutcomeUnknown.into());
     };
     let find = |saved: &SavedView| {
-        let message = saved.received(&name).map(|it| wait_value(Some(&it.topic), Some(&it.value)));
+        let message = saved
+            .received(&name)
+            .map(|message| wait_value(Some(&message.topic), Some(&message.value)));
         // On a replica that lags, a signal with a receive's name hasn't become a message yet.
-        let is_signal = || !is_receive || saved.waits().any(|it| *it.name == name && it.is_read);
+        let is_signal =
+            || !is_receive || saved.waits().any(|wait| *wait.name == name && wait.is_read);
         let signal = || {
             let value = named(saved.signals(), &name).filter(|_| is_signal())?;
             Some(wait_value(is_receive.then_some(&name), Some(value.get())))
@@ -252,7 +257,7 @@ pub(super) async fn wait(mut call: Call) -> Result<Reply, Failure> {
         message.or_else(signal)
     };
     let value = match status {
-        WaitStatus::Signalled => stored_value(&call, &holding, Some(&name), find).await?,
+        WaitStatus::Signalled => stored_value(&call, &lease, Some(&name), find).await?,
         WaitStatus::Waiting | WaitStatus::TimedOut => json(None),
     };
     let mut children = None;
@@ -260,23 +265,23 @@ pub(super) async fn wait(mut call: Call) -> Result<Reply, Failure> {
         let counts =
             |state: &State| Some(state.children(&work_id)?.set(Some(&name))?.counts.into());
         let counts = call.server.handle.read(Consistency::Stale, call.hold, counts).await;
-        children = counts.ok().and_then(|it| it.value);
+        children = counts.ok().and_then(|revision| revision.value);
     }
-    let duplicate = once == CallEffect::Duplicate;
+    let duplicate = effect == CallEffect::Duplicate;
     Ok(Reply::ok(&WaitResponse { status, work_id, value, children, duplicate, rev }).at(rev))
 }
 
 pub(super) async fn restart(mut call: Call) -> Result<Reply, Failure> {
     let RestartRequest { work_id, token, value } = RestartRequest::parse(&call.body_alone()?)?;
-    let holding = LeaseRef { job: work_id.clone(), token };
-    let value = within_limit(&call, &holding, value).await?.get().into();
-    call.settle(work_id, Command::Restart(Box::new(Restart { holding, value }))).await
+    let lease = LeaseRef { job: work_id.clone(), token };
+    let value = within_limit(&call, &lease, value).await?.get().into();
+    call.submit_for_job(work_id, Command::Restart(Box::new(Restart { lease, value }))).await
 }
 
 /// Returns a value that can be saved, or else fails the job.
 pub(super) async fn within_limit(
     call: &Call,
-    holding: &LeaseRef,
+    lease: &LeaseRef,
     value: Box<RawValue>,
 ) -> Result<Box<RawValue>, Failure> {
     let bytes = value.get().len();
@@ -284,28 +289,27 @@ pub(super) async fn within_limit(
         return Ok(value);
     }
     drop(value);
-    fail_job(call, holding.clone(), ApiError::too_large("value", bytes, SAVED_VALUE_BYTES_MAX))
-        .await
+    fail_job(call, lease.clone(), ApiError::too_large("value", bytes, SAVED_VALUE_BYTES_MAX)).await
 }
 
 /// Proposes a lease holder's save or wait.
 async fn submit(
     call: &Call,
-    holding: &LeaseRef,
+    lease: &LeaseRef,
     command: Command,
 ) -> Result<(CommandReply, Rev), Failure> {
-    accepted_or_fail_job(call, holding, call.submit_one(command).await?).await
+    accepted_or_fail_job(call, lease, call.submit_one(command).await?).await
 }
 
 /// Returns the reply to a lease holder's command. If the command exceeded a limit of saved values, fails the job.
 pub(super) async fn accepted_or_fail_job(
     call: &Call,
-    holding: &LeaseRef,
+    lease: &LeaseRef,
     outcome: Outcome,
 ) -> Result<(CommandReply, Rev), Failure> {
     match accepted(outcome, SingleOrBatch::Alone, Some) {
         Err(failure) if failure.error.code == Code::PayloadTooLarge => {
-            fail_job(call, holding.clone(), *failure.error).await
+            fail_job(call, lease.clone(), *failure.error).await
         }
         result => result,
     }
@@ -314,12 +318,12 @@ pub(super) async fn accepted_or_fail_job(
 /// Fails a job that exceeds a limit for good, because each further attempt would repeat the step and get no further.
 pub(super) async fn fail_job<T>(
     call: &Call,
-    holding: LeaseRef,
+    lease: LeaseRef,
     mut error: ApiError,
 ) -> Result<T, Failure> {
-    let work_id = holding.job.clone();
+    let work_id = lease.job.clone();
     let fail = Fail {
-        holding,
+        lease,
         error: Some(format!("it can't save its work: {}", error.error).into()),
         retry: Retry::Never,
     };
@@ -337,7 +341,7 @@ async fn read<T: Send>(
     more: impl Fn(&State) -> T + Sync,
 ) -> Result<(SavedView, T, Rev), Failure> {
     let look = |state: &State| {
-        let saved = state.saved(id).filter(|saved| call.sees(saved.queue.as_ref()))?;
+        let saved = state.saved(id).filter(|saved| call.may_see_queue(saved.queue.as_ref()))?;
         Some(
             token
                 .map_or(Ok(()), |token| state.check_lease(&LeaseRef { job: id.clone(), token }))
@@ -355,21 +359,22 @@ async fn read<T: Send>(
 /// both will do.
 async fn stored_value(
     call: &Call,
-    holding: &LeaseRef,
+    lease: &LeaseRef,
     set: Option<&StepName>,
     find: impl Fn(&SavedView) -> Option<Box<RawValue>>,
 ) -> Result<Box<RawValue>, Failure> {
     for consistency in [Consistency::Stale, Consistency::Linearizable] {
         let of_set = |state: &State| {
-            let set = state.children(&holding.job)?.set(Some(set?))?;
+            let set = state.children(&lease.job)?.set(Some(set?))?;
             // A dead letter's wait returns the outcome without marking it as read.
             (set.is_read || consistency != Consistency::Stale)
                 .then(|| children::wait_value(call, &set))
         };
-        match read(call, &holding.job, Some(holding.token), consistency, of_set).await {
+        match read(call, &lease.job, Some(lease.token), consistency, of_set).await {
             Ok((saved, set, _)) => {
-                if let Some(found) =
-                    set.and_then(|it| to_raw_value(&it).ok()).or_else(|| find(&saved))
+                if let Some(found) = set
+                    .and_then(|children_value| to_raw_value(&children_value).ok())
+                    .or_else(|| find(&saved))
                 {
                     return Ok(found);
                 }
@@ -386,7 +391,7 @@ async fn stored_value(
 }
 
 fn named(list: &[NamedValue], name: &StepName) -> Option<Box<RawValue>> {
-    list.iter().find(|it| it.name == *name).map(|it| json(Some(&it.value)))
+    list.iter().find(|value| value.name == *name).map(|value| json(Some(&value.value)))
 }
 
 /// A message's value, with its topic if that is given.

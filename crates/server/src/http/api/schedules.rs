@@ -29,19 +29,19 @@ use crate::{
 const PAGE_BYTES_MAX: usize = 32 << 20;
 
 pub(super) async fn list(call: Call) -> Result<Reply, Failure> {
-    let SchedulesQuery { names: query, shown: wanted, .. } =
+    let SchedulesQuery { names: query, shown: expected, .. } =
         SchedulesQuery::parse(call.query.as_deref())?;
     let (after, limit) = (query.after.clone(), query.limit as usize);
     let looked = |state: &State| {
         let is_later = |schedule: &&state::Schedule| {
             after.as_ref().is_none_or(|after| schedule.name > *after)
-                && call.sees(Some(&schedule.job.queue))
+                && call.may_see_queue(Some(&schedule.job.queue))
         };
         let (mut later, mut page, mut bytes) =
             (state.schedules().filter(is_later).peekable(), Vec::new(), 0);
-        while let Some(schedule) =
-            later.next_if(|it| page.len() < limit && bytes + it.job_bytes() <= PAGE_BYTES_MAX)
-        {
+        while let Some(schedule) = later.next_if(|schedule| {
+            page.len() < limit && bytes + schedule.job_bytes() <= PAGE_BYTES_MAX
+        }) {
             bytes += schedule.job_bytes();
             page.push(with_last(&call, state, schedule));
         }
@@ -53,9 +53,9 @@ pub(super) async fn list(call: Call) -> Result<Reply, Failure> {
     let now = WallMs(call.server.handle.wall_ms());
     let mut schedules = Vec::with_capacity(found.len());
     for schedule in found {
-        schedules.push(shown(schedule, now, wanted.times));
+        schedules.push(schedule_to_wire(schedule, now, expected.times));
         // A hundred times of a thousand schedules would keep other requests waiting.
-        if wanted.times > 1 {
+        if expected.times > 1 {
             yield_now().await;
         }
     }
@@ -75,7 +75,7 @@ pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
     let ValueAtRevision { value: Some((found, version)), rev } = view else {
         return Err(refused(Rejection::ScheduleNotFound { schedule: name }, view.rev));
     };
-    let schedule = shown(found, WallMs(call.server.handle.wall_ms()), query.shown.times);
+    let schedule = schedule_to_wire(found, WallMs(call.server.handle.wall_ms()), query.shown.times);
     let body = ScheduleResponse { status: None, schedule, duplicate: false, hint: None, rev };
     Ok(Reply::ok(&body).at(rev).seen(query.freshness).with_version(version))
 }
@@ -92,8 +92,11 @@ pub(super) async fn set(mut call: Call) -> Result<Reply, Failure> {
     // An unchanged schedule keeps its next time.
     let stays_paused = request.paused != Some(false);
     let looked = |state: &State| {
-        let known = own_schedule(&call, state, &name).filter(|it| it.times == times);
-        known.filter(|it| !it.is_paused || stays_paused).and_then(|it| it.next)
+        let known =
+            own_schedule(&call, state, &name).filter(|schedule| schedule.recurrence == times);
+        known
+            .filter(|schedule| !schedule.is_paused || stays_paused)
+            .and_then(|schedule| schedule.next)
     };
     let known = call.server.handle.read(Consistency::Stale, call.hold, looked).await?.value;
     let set = command::set_schedule(name.clone(), request, known.or(next));
@@ -107,7 +110,7 @@ pub(super) async fn set(mut call: Call) -> Result<Reply, Failure> {
     let ValueAtRevision { value, rev } = view.map_err(|_| Unavailable::OutcomeUnknown)?;
     let found =
         value.ok_or_else(|| refused(Rejection::ScheduleNotFound { schedule: name }, rev))?;
-    let schedule = shown(found, WallMs(call.server.handle.wall_ms()), 1);
+    let schedule = schedule_to_wire(found, WallMs(call.server.handle.wall_ms()), 1);
     let status = Some(if is_new { Done::Created } else { Done::Updated });
     let code = if is_new && !duplicate { StatusCode::CREATED } else { StatusCode::OK };
     let hint = schedule.cron.as_deref().and_then(hint_of_cron);
@@ -123,14 +126,16 @@ pub(super) async fn pause(call: Call) -> Result<Reply, Failure> {
 
 pub(super) async fn resume(mut call: Call) -> Result<Reply, Failure> {
     let (schedule, request_id) = named(&mut call)?;
-    let looked = |state: &State| own_schedule(&call, state, &schedule).map(|it| it.times.clone());
+    let looked = |state: &State| {
+        own_schedule(&call, state, &schedule).map(|schedule| schedule.recurrence.clone())
+    };
     let view = call.server.handle.read(Consistency::Linearizable, call.hold, looked).await?;
     let Some(times) = view.value else {
         return Err(refused(Rejection::ScheduleNotFound { schedule }, view.rev));
     };
     let next = next_of(&times, call.server.handle.wall_ms())?;
     let action = Action::PauseSchedule { schedule: schedule.clone(), is_paused: false, next };
-    carry_out(&call, Done::Resumed, schedule, request_id, action).await
+    submit_schedule_action(&call, Done::Resumed, schedule, request_id, action).await
 }
 
 pub(super) async fn run(mut call: Call) -> Result<Reply, Failure> {
@@ -142,7 +147,7 @@ pub(super) async fn run(mut call: Call) -> Result<Reply, Failure> {
         ApiError::invalid("request_id", reason)
     })?;
     let action = Action::RunSchedule { schedule: schedule.clone(), job };
-    carry_out(&call, Done::Added, schedule, Some(key), action).await
+    submit_schedule_action(&call, Done::Added, schedule, Some(key), action).await
 }
 
 pub(super) async fn delete(call: Call) -> Result<Reply, Failure> {
@@ -156,7 +161,7 @@ async fn operate(
 ) -> Result<Reply, Failure> {
     let (schedule, request_id) = named(&mut call)?;
     let action = action(schedule.clone());
-    carry_out(&call, status, schedule, request_id, action).await
+    submit_schedule_action(&call, status, schedule, request_id, action).await
 }
 
 fn named(call: &mut Call) -> Result<(ScheduleName, Option<RequestId>), Failure> {
@@ -165,7 +170,7 @@ fn named(call: &mut Call) -> Result<(ScheduleName, Option<RequestId>), Failure> 
     Ok((schedule, request.request_id.or_else(|| call.idempotency_key.take())))
 }
 
-async fn carry_out(
+async fn submit_schedule_action(
     call: &Call,
     status: Done,
     schedule: ScheduleName,
@@ -180,7 +185,7 @@ async fn carry_out(
 
 /// The first time after `now_ms`.
 fn next_of(times: &Recurrence, now_ms: u64) -> Result<Option<WallMs>, ApiError> {
-    let calendar = Calendar::of(times)
+    let calendar = Calendar::from_times(times)
         .map_err(|InvalidRecurrence { field, reason }| ApiError::invalid(field, reason))?;
     Ok(calendar.next_after(WallMs(now_ms)))
 }
@@ -190,7 +195,7 @@ type ScheduleWithLastJob = (state::Schedule, Option<JobOutline>);
 
 fn with_last(call: &Call, state: &State, schedule: &state::Schedule) -> ScheduleWithLastJob {
     let last = schedule.last.as_ref().and_then(|last| state.outline(last));
-    (schedule.clone(), last.filter(|job| call.sees(job.queue.as_ref())))
+    (schedule.clone(), last.filter(|job| call.may_see_queue(job.queue.as_ref())))
 }
 
 /// The schedule with this name, if its jobs are for one of the caller's queues.
@@ -199,19 +204,19 @@ fn own_schedule<'state>(
     state: &'state State,
     name: &ScheduleName,
 ) -> Option<&'state state::Schedule> {
-    state.schedule(name).filter(|schedule| call.sees(Some(&schedule.job.queue)))
+    state.schedule(name).filter(|schedule| call.may_see_queue(Some(&schedule.job.queue)))
 }
 
 /// Describes a schedule, with its next `count` times.
-fn shown((schedule, last): ScheduleWithLastJob, now: WallMs, count: usize) -> Schedule {
-    let (cron, time_zone, every_ms) = match &schedule.times {
+fn schedule_to_wire((schedule, last): ScheduleWithLastJob, now: WallMs, count: usize) -> Schedule {
+    let (cron, time_zone, every_ms) = match &schedule.recurrence {
         Recurrence::Cron { expression, time_zone } => {
             (Some(expression.to_string()), Some(time_zone.to_string()), None)
         }
         Recurrence::Every(period_ms) => (None, None, Some(*period_ms)),
     };
     // Another node may know a time zone that this node doesn't.
-    let calendar = Calendar::of(&schedule.times).ok();
+    let calendar = Calendar::from_times(&schedule.recurrence).ok();
     let first = schedule.next.filter(|_| !schedule.is_paused);
     let first = first.or_else(|| calendar.as_ref()?.next_after(now));
     let next = |at: &WallMs| calendar.as_ref()?.next_after(*at);

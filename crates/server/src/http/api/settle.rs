@@ -22,12 +22,12 @@ use crate::{
 
 pub(super) async fn start(mut call: Call) -> Result<Reply, Failure> {
     let start = StartRequest::parse(&call.body_alone()?)?;
-    let holding = LeaseRef { job: start.work_id.clone(), token: start.token };
+    let lease = LeaseRef { job: start.work_id.clone(), token: start.token };
     let command = match start.unsaved {
-        Some(is_unsaved) => Command::MarkAttempt(holding, AttemptMark::Unsaved(is_unsaved)),
-        None => Command::Start(holding),
+        Some(is_unsaved) => Command::MarkAttempt(lease, AttemptMark::Unsaved(is_unsaved)),
+        None => Command::Start(lease),
     };
-    call.settle(start.work_id, command).await
+    call.submit_for_job(start.work_id, command).await
 }
 
 pub(super) async fn heartbeat(mut call: Call) -> Result<Reply, Failure> {
@@ -37,7 +37,7 @@ pub(super) async fn heartbeat(mut call: Call) -> Result<Reply, Failure> {
     let waiting = request.node_id.clone().filter(|_| wait.is_some_and(|wait| !wait.is_zero()));
     let heartbeat = command::heartbeat(request);
     let Some(worker) = waiting else {
-        let mut body = beat(&call, heartbeat).await?;
+        let mut body = submit_heartbeat(&call, heartbeat).await?;
         body.lost = wait.map(|_| Vec::new());
         return Ok(Reply::ok(&body).at(body.rev));
     };
@@ -45,22 +45,23 @@ pub(super) async fn heartbeat(mut call: Call) -> Result<Reply, Failure> {
     // The watch starts before the leases are extended, so that no lost job is missed in between.
     let ended_by = call.activity.mark_vital();
     let watch = call.server.handle.watch_leases(&worker, ended_by)?;
-    let answered = beat_and_wait(&call, heartbeat, &watch, wait.unwrap_or_default()).await;
+    let answered =
+        submit_heartbeat_and_wait(&call, heartbeat, &watch, wait.unwrap_or_default()).await;
     // The request got a response, even if it is an error, so the worker doesn't count as gone.
     watch.end();
     answered
 }
 
-async fn beat_and_wait(
+async fn submit_heartbeat_and_wait(
     call: &Call,
     heartbeat: Heartbeat,
     watch: &LeaseWatch,
     wait: Duration,
 ) -> Result<Reply, Failure> {
-    let mut body = beat(call, heartbeat).await?;
+    let mut body = submit_heartbeat(call, heartbeat).await?;
     let are_extended = body.items.iter().all(|item| item.status == HeartbeatStatus::Extended);
-    let news = if are_extended { watch.news(wait).await } else { watch.seen() };
-    body.lost = Some(news.lost.into_iter().map(present::beaten).collect());
+    let news = if are_extended { watch.next_update(wait).await } else { watch.seen() };
+    body.lost = Some(news.lost.into_iter().map(present::heartbeat_result).collect());
     // This replica may be behind the leader, which has already extended the leases. Then the
     // leader's response is newer.
     if news.rev >= body.rev {
@@ -69,7 +70,7 @@ async fn beat_and_wait(
     Ok(Reply::ok(&body).at(body.rev))
 }
 
-async fn beat(call: &Call, heartbeat: Heartbeat) -> Result<HeartbeatResponse, Failure> {
+async fn submit_heartbeat(call: &Call, heartbeat: Heartbeat) -> Result<HeartbeatResponse, Failure> {
     let outcome = call.submit_one(Command::Heartbeat(heartbeat)).await?;
     let rev = outcome.rev;
     let read = |response| present::heartbeat(response, rev);
@@ -81,7 +82,7 @@ pub(super) async fn complete(mut call: Call) -> Result<Reply, Failure> {
         AndClaim::<CompleteRequest>::parse(&call.body_alone()?)?;
     call.server.rate_limits.wait_to_add(&call.caller, complete.then.iter().collect()).await?;
     let work_id = complete.work_id.clone();
-    let hints = complete.then.iter().map(JobHint::of).collect();
+    let hints = complete.then.iter().map(JobHint::from_job).collect();
     // With room for the claim.
     let mut commands = Vec::with_capacity(2);
     commands.push(call.complete(complete));
@@ -97,7 +98,7 @@ async fn end(
     hints: Vec<JobHint>,
 ) -> Result<Reply, Failure> {
     let failed = if let Some(Command::Fail(fail)) = commands.last() {
-        Some(fail.holding.clone())
+        Some(fail.lease.clone())
     } else {
         None
     };
@@ -109,17 +110,17 @@ async fn end(
             (outcomes, Some(next))
         }
     };
-    let mut answer = present::settled(work_id, outcomes.pop().expect("one outcome a command"))?;
-    call.attach_hints(hints.into_iter().zip(&mut answer.then).collect(), answer.rev).await;
-    if let Some(attempt) = failed.filter(|_| answer.status == Done::Retrying) {
-        let gave_up = |state: &State| state.gave_up_after(&attempt);
-        answer.last_attempt =
-            call.read_after_write(&mut Some(answer.rev), gave_up).await == Some(true);
+    let mut response = present::settled(work_id, outcomes.pop().expect("one outcome a command"))?;
+    call.attach_hints(hints.into_iter().zip(&mut response.then).collect(), response.rev).await;
+    if let Some(attempt) = failed.filter(|_| response.status == Done::Retrying) {
+        let gave_up = |state: &State| state.was_last_attempt_in_queue(&attempt);
+        response.last_attempt =
+            call.read_after_write(&mut Some(response.rev), gave_up).await == Some(true);
     }
-    let Some(mut next) = next else { return Ok(Reply::ok(&answer).at(answer.rev)) };
-    let rev = answer.rev.max(next.rev);
-    let body = AndNext { answer, next: next.work.pop() };
-    Ok(next.carried_by(Reply::ok(&body).at(rev)))
+    let Some(mut next) = next else { return Ok(Reply::ok(&response).at(response.rev)) };
+    let rev = response.rev.max(next.rev);
+    let body = AndNext { answer: response, next: next.work.pop() };
+    Ok(next.attach_to(Reply::ok(&body).at(rev)))
 }
 
 pub(super) async fn complete_batch(mut call: Call) -> Result<Reply, Failure> {
@@ -130,7 +131,7 @@ pub(super) async fn complete_batch(mut call: Call) -> Result<Reply, Failure> {
     let hints: Vec<Vec<_>> = batch
         .items
         .iter()
-        .map(|item| item.iter().flat_map(|it| &it.then).map(JobHint::of).collect())
+        .map(|item| item.iter().flat_map(|request| &request.then).map(JobHint::from_job).collect())
         .collect();
 
     let mut commands = Vec::with_capacity(batch.items.len() + 1);
@@ -158,18 +159,18 @@ pub(super) async fn complete_batch(mut call: Call) -> Result<Reply, Failure> {
         Err(error) => Item::Refused(error),
         Ok(work_id) => completed(work_id, outcomes.next().expect("one outcome a command"), index),
     });
-    let mut answer = CompleteBatchResponse { items: items.collect(), rev };
+    let mut response = CompleteBatchResponse { items: items.collect(), rev };
     let mut added = Vec::new();
-    for (hints, item) in hints.into_iter().zip(&mut answer.items) {
+    for (hints, item) in hints.into_iter().zip(&mut response.items) {
         if let Item::Done(done) = item {
             added.extend(hints.into_iter().zip(&mut done.then));
         }
     }
     call.attach_hints(added, rev).await;
-    let Some(mut next) = next else { return Ok(Reply::ok(&answer).at(rev)) };
+    let Some(mut next) = next else { return Ok(Reply::ok(&response).at(rev)) };
     let rev = rev.max(next.rev);
-    let body = AndNext { answer, next: mem::take(&mut next.work) };
-    Ok(next.carried_by(Reply::ok(&body).at(rev)))
+    let body = AndNext { answer: response, next: mem::take(&mut next.work) };
+    Ok(next.attach_to(Reply::ok(&body).at(rev)))
 }
 
 fn completed(work_id: JobId, outcome: Outcome, index: usize) -> Item<SettleResponse> {
@@ -184,8 +185,8 @@ pub(super) async fn fail(mut call: Call) -> Result<Reply, Failure> {
     let forget = mem::take(&mut fail.forget);
     let interrupted = fail.interrupted;
     let work_id = fail.work_id.clone();
-    let holding = LeaseRef { job: work_id.clone(), token: fail.token };
-    let mut commands = pauses(&call, &holding, fail.pause_share_ms, fail.pause_queue_ms);
+    let lease = LeaseRef { job: work_id.clone(), token: fail.token };
+    let mut commands = pauses(&call, &lease, fail.pause_share_ms, fail.pause_queue_ms);
     if let Some(min_ms) =
         fail.min_backoff_ms.filter(|_| fail.retry_in_ms.is_none() && fail.retry != Some(false))
     {
@@ -198,7 +199,7 @@ pub(super) async fn fail(mut call: Call) -> Result<Reply, Failure> {
         fail.retry = Retry::Interrupted;
     }
     let mark = (!forget.is_empty())
-        .then(|| Command::MarkAttempt(fail.holding.clone(), AttemptMark::Forget(forget)));
+        .then(|| Command::MarkAttempt(fail.lease.clone(), AttemptMark::Forget(forget)));
     commands.extend(mark);
     commands.push(Command::Fail(fail));
     end(&call, work_id, commands, next, Vec::new()).await
@@ -207,8 +208,8 @@ pub(super) async fn fail(mut call: Call) -> Result<Reply, Failure> {
 pub(super) async fn release(mut call: Call) -> Result<Reply, Failure> {
     let release = ReleaseRequest::parse(&call.body_alone()?)?;
     let work_id = release.work_id.clone();
-    let holding = LeaseRef { job: work_id.clone(), token: release.token };
-    let mut commands = pauses(&call, &holding, release.pause_share_ms, release.pause_queue_ms);
+    let lease = LeaseRef { job: work_id.clone(), token: release.token };
+    let mut commands = pauses(&call, &lease, release.pause_share_ms, release.pause_queue_ms);
     commands.push(command::release(release).command());
     end(&call, work_id, commands, None, Vec::new()).await
 }
@@ -216,11 +217,11 @@ pub(super) async fn release(mut call: Call) -> Result<Reply, Failure> {
 /// The commands for the pauses that a worker asks for. A cluster that can't pause a queue yet still takes the worker's report.
 fn pauses(
     call: &Call,
-    holding: &LeaseRef,
+    lease: &LeaseRef,
     share_ms: Option<u64>,
     queue_ms: Option<u64>,
 ) -> Vec<Command> {
     let queue_ms = queue_ms.filter(|_| call.server.handle.has_log_version(Version::TENTH));
-    let share = command::pause_share(holding, share_ms);
-    share.into_iter().chain(command::pause_queue(holding, queue_ms)).collect()
+    let share = command::pause_share(lease, share_ms);
+    share.into_iter().chain(command::pause_queue(lease, queue_ms)).collect()
 }

@@ -36,10 +36,10 @@ pub(super) async fn rates(call: Call) -> Result<Reply, Failure> {
     let not_kept = || ApiError::invalid("step_ms", "must be a multiple of 5000");
     let series = all.rates(step_ms).ok_or_else(not_kept)?;
     let now = WallMs(handle.wall_ms());
-    let window = window(now, step_ms, steps, series.reach_ms())?;
+    let window = window(now, step_ms, steps, series.span_ms())?;
 
     let total = if call.limits().is_some() {
-        let is_own = |name: &str| call.sees(QueueName::parse(name).ok().as_ref());
+        let is_own = |name: &str| call.may_see_queue(QueueName::parse(name).ok().as_ref());
         rates_of(|period| series.sum_where(is_own, period), window)
     } else {
         rates_of(|period| series.sum_of(None, period), window)
@@ -75,7 +75,7 @@ pub(super) async fn usage(call: Call) -> Result<Response, Failure> {
     let now = WallMs(handle.wall_ms());
     let until = query.until_ms.map_or(now, |until_ms| now.min(WallMs(until_ms)));
     let skipped_steps = now.0 / query.step.ms() - until.0 / query.step.ms();
-    let reach_ms = series.reach_ms().saturating_sub(skipped_steps * query.step.ms());
+    let reach_ms = series.span_ms().saturating_sub(skipped_steps * query.step.ms());
     let window = window(until, query.step.ms(), query.periods(), reach_ms)?;
     if query.format == UsageFormat::Csv {
         let mut response = reply::text(CSV, csv(series, &query, window));
@@ -152,7 +152,8 @@ fn csv(series: &Series<node::JobRunTotals>, query: &UsageQuery, window: Window) 
         let other = sum.total.without(sum.rows.values());
         let other = (other != node::JobRunTotals::default()).then_some(("(other)", &other));
         let rows = sum.largest_first().into_iter().chain(other);
-        for (name, usage) in rows.filter(|row| query.name.as_ref().is_none_or(|it| it == row.0)) {
+        for (name, usage) in rows.filter(|row| query.name.as_ref().is_none_or(|name| name == row.0))
+        {
             let node::JobRunTotals { jobs, failed, run_ms } = usage;
             _ = write!(text, "{from},{},{jobs},{failed},{run_ms}\r\n", cell(name));
         }

@@ -18,7 +18,7 @@ pub(super) async fn list(OperatorCall(call): OperatorCall) -> Result<Reply, Fail
     let looked = |state: &State| state.access().clone();
     let view = call.server.handle.read(consistency(freshness), call.hold, looked).await?;
     let valid = view.value.tokens().filter(|token| !call.server.has_expired(token));
-    let tokens: Vec<_> = valid.map(shown).collect();
+    let tokens: Vec<_> = valid.map(token_to_wire).collect();
     let rev = view.rev;
     Ok(Reply::ok(&TokensResponse { count: tokens.len(), tokens, rev }).at(rev).seen(freshness))
 }
@@ -26,7 +26,7 @@ pub(super) async fn list(OperatorCall(call): OperatorCall) -> Result<Reply, Fail
 pub(super) async fn create(OperatorCall(mut call): OperatorCall) -> Result<Reply, Failure> {
     let request = CreateTokenRequest::parse(&call.body_alone()?)?;
     if request.scopes.contains(&Scope::Metrics) {
-        call.must_follow(Version::TENTH).await?;
+        call.require_log_version(Version::TENTH).await?;
     }
 
     let secret = request.secret.unwrap_or_else(AccessToken::generate);
@@ -70,12 +70,12 @@ pub(super) async fn aws_key(call: Call) -> Result<Reply, Failure> {
                      operator's token and those of an access file have none. A cluster without a cluster key takes any AWS key.";
         return Err(ApiError::new(Code::Forbidden, error).into());
     };
-    let access_key_id = tls::AwsKeyId::of(&token.0).to_string();
+    let access_key_id = tls::AwsKeyId::from_token_hash(&token.0).to_string();
     let key = AwsKeyResponse { access_key_id, secret_access_key: tls.aws_secret(token) };
     Ok(Reply::ok(&key).seen(Freshness::Stale))
 }
 
-fn shown(token: &TokenRecord) -> TokenInfo {
+fn token_to_wire(token: &TokenRecord) -> TokenInfo {
     let permission = &token.permission;
     TokenInfo {
         name: token.name.clone(),

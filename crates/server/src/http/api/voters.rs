@@ -99,8 +99,9 @@ async fn obstacle(node: &Handle, label: &str) -> Option<String> {
 
 /// Names the damaged payloads that keep a new node from getting its copy, and the fix.
 fn damage(node: &Handle) -> Option<String> {
-    let trouble = node.troubles().into_iter().find(|it| it.code == ProblemCode::PayloadDamaged)?;
-    Some(format!("{} {}", trouble.text, trouble.mend))
+    let problem =
+        node.problems().into_iter().find(|problem| problem.code == ProblemCode::PayloadDamaged)?;
+    Some(format!("{} {}", problem.text, problem.remedy))
 }
 
 /// The names of the voters, as this node knows them.
@@ -114,7 +115,7 @@ fn voters(node: &Handle) -> Vec<String> {
 /// The hint after a removal: stop the node, and how few voters are left; or that there was no such voter.
 fn hint_of_removal(voters: &[String], label: &str, is_duplicate: bool) -> String {
     // This node may learn of the removal a moment after the leader.
-    let left: Vec<&str> = voters.iter().map(String::as_str).filter(|it| *it != label).collect();
+    let left: Vec<&str> = voters.iter().map(String::as_str).filter(|text| *text != label).collect();
     let names = left.join(", ");
     let few = match left.len() {
         _ if is_duplicate => {
@@ -132,8 +133,8 @@ fn hint_of_removal(voters: &[String], label: &str, is_duplicate: bool) -> String
 /// The hint when the node to add is already a voter.
 fn hint_of_voter(lagging: &[LaggingVoter], label: &str) -> String {
     match lagging.iter().find(|voter| voter.label == label) {
-        Some(LaggingVoter { reason, mend, .. }) => {
-            format!("{label} is already a voter, but doesn't follow the leader: {reason}; {mend}")
+        Some(LaggingVoter { reason, remedy, .. }) => {
+            format!("{label} is already a voter, but doesn't follow the leader: {reason}; {remedy}")
         }
         None => format!("{label} is already a voter at this address, so nothing changed"),
     }
@@ -155,7 +156,7 @@ pub(super) async fn transfer(mut call: OperatorCall) -> Result<Reply, Failure> {
 
 pub(super) async fn start(call: OperatorCall) -> Result<Reply, Failure> {
     call.0.no_query()?;
-    let transferred = call.0.server.handle.stand(call.0.hold).await?;
+    let transferred = call.0.server.handle.become_leader(call.0.hold).await?;
     let me = call.0.server.handle.status().raft.me.label;
     transferred_to(&call, me, transferred)
 }
@@ -191,8 +192,8 @@ fn refusal(refused: &ChangeError) -> ApiError {
         | ChangeError::NoSuccessor => Code::WrongState,
     };
     let text = refused.to_string();
-    let mut letters = text.chars();
-    let sentence = letters.next().map(|first| first.to_uppercase().chain(letters).collect());
+    let mut characters = text.chars();
+    let sentence = characters.next().map(|first| first.to_uppercase().chain(characters).collect());
     let sentence: String = sentence.unwrap_or_default();
     let error = ApiError::new(code, format!("{sentence}."));
     match refused {

@@ -27,16 +27,16 @@ enum JobLookup {
     Nothing,
 }
 
-pub(super) async fn of_job(call: Call) -> Result<Reply, Failure> {
+pub(super) async fn explain_job(call: Call) -> Result<Reply, Failure> {
     let job = call.named("work_id", JobId::parse)?;
     let looked = |state: &State| {
-        if !sees_job(&call, state, &job) {
+        if !may_see_job(&call, state, &job) {
             return None;
         }
         match state.job(&job)? {
             JobOrTombstone::Job(view) => {
-                let error = error_of(&view).map(|error| call.shown_error(&error).to_owned());
-                Some(JobLookup::Job(state.why(&job)?, error))
+                let error = error_of(&view).map(|error| call.redact_error(&error).to_owned());
+                Some(JobLookup::Job(state.explain_wait(&job)?, error))
             }
             JobOrTombstone::Tombstone(left) => Some(JobLookup::Left(left.id, left.state)),
         }
@@ -45,13 +45,15 @@ pub(super) async fn of_job(call: Call) -> Result<Reply, Failure> {
 }
 
 /// Explains why no worker is processing the next job of a queue.
-pub(super) async fn of_queue(call: Call) -> Result<Reply, Failure> {
+pub(super) async fn explain_queue(call: Call) -> Result<Reply, Failure> {
     let queue = call.own_queue()?;
     let looked = |state: &State| {
-        let next = || state.next_of(&queue).and_then(|job| state.why(&job));
-        state
-            .queue(&queue)
-            .map(|_| next().map_or(JobLookup::Nothing, |it| JobLookup::Job(it, None)))
+        let next = || state.next_of(&queue).and_then(|job| state.explain_wait(&job));
+        state.queue(&queue).map(|_| {
+            next().map_or(JobLookup::Nothing, |wait_explanation| {
+                JobLookup::Job(wait_explanation, None)
+            })
+        })
     };
     let unknown = || Rejection::QueueNotFound { queue: queue.clone() };
     respond(&call, looked, unknown, Some(&queue)).await
@@ -94,7 +96,7 @@ async fn respond(
             };
             hide_foreign_workers(call, &mut pollers);
             waits.obstacles.retain(|obstacle| !is_past_wait_for_cost(obstacle, clock));
-            waits.dead_letter_of.take_if(|source| !call.sees(Some(source)));
+            waits.dead_letter_of.take_if(|source| !call.may_see_queue(Some(source)));
 
             let now = why::ClockReadings { clock, wall_ms: handle.wall_ms() };
             let shortage = handle.shortage_for_claims();
@@ -118,12 +120,12 @@ async fn respond(
     Ok(Reply::ok(&body).at(rev).seen(freshness))
 }
 
-fn sees_job(call: &Call, state: &State, job: &JobId) -> bool {
-    call.sees(state.outline(job).and_then(|outline| outline.queue).as_ref())
+fn may_see_job(call: &Call, state: &State, job: &JobId) -> bool {
+    call.may_see_queue(state.outline(job).and_then(|outline| outline.queue).as_ref())
 }
 
 /// Whether the caller may learn a worker's name: it sees all queues, or the worker's token has the same queues.
-fn sees_worker(call: &Call, worker: &WorkerId) -> bool {
+fn may_see_worker(call: &Call, worker: &WorkerId) -> bool {
     call.limits().is_none() || call.worker(worker.plain()) == *worker
 }
 
@@ -149,13 +151,13 @@ fn foreign_jobs(call: &Call, state: &State, waits: &WaitExplanation) -> BTreeSet
         }
     }
 
-    named.retain(|job| !sees_job(call, state, job));
+    named.retain(|job| !may_see_job(call, state, job));
     named
 }
 
 /// The workers of other tokens still count, because they may take the caller's jobs.
 fn hide_foreign_workers(call: &Call, pollers: &mut [PollingWorker]) {
-    for poller in pollers.iter_mut().filter(|poller| !sees_worker(call, &poller.worker)) {
+    for poller in pollers.iter_mut().filter(|poller| !may_see_worker(call, &poller.worker)) {
         poller.worker = WorkerId::parse("another-worker").expect("it is a name");
     }
 }
@@ -177,7 +179,7 @@ fn hide_foreign_obstacles(
             WaitReason::Group { job, .. } if foreign.contains(job) => {
                 "a job of the same group that your token can't see runs first"
             }
-            WaitReason::Reserved { worker } if !sees_worker(call, worker) => {
+            WaitReason::Reserved { worker } if !may_see_worker(call, worker) => {
                 "a worker is reserved for it, and starts it after its current jobs"
             }
             _ => continue,

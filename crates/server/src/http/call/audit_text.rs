@@ -16,22 +16,22 @@ const SECRETS: [&str; 2] = ["q0_", "q1_"];
 const SECRET_MIN: usize = 32;
 
 /// Escapes control characters, line breaks and characters that reorder or hide text. Cuts the text, and the secrets in it.
-pub(crate) fn shown(text: &str) -> String {
+pub(crate) fn escape(text: &str) -> String {
     let text = without_secrets(text);
-    let mut shown = String::with_capacity(text.len().min(TEXT_MAX));
-    for (index, letter) in text.chars().enumerate() {
-        match letter {
-            _ if index >= TEXT_MAX => return shown + "…",
-            _ if is_plain(letter) => shown.push(letter),
-            _ => shown.extend(letter.escape_unicode()),
+    let mut escaped = String::with_capacity(text.len().min(TEXT_MAX));
+    for (index, character) in text.chars().enumerate() {
+        match character {
+            _ if index >= TEXT_MAX => return escaped + "…",
+            _ if is_plain(character) => escaped.push(character),
+            _ => escaped.extend(character.escape_unicode()),
         }
     }
-    shown
+    escaped
 }
 
-fn is_plain(letter: char) -> bool {
+fn is_plain(character: char) -> bool {
     let is_hidden = matches!(
-        letter,
+        character,
         '\u{ad}'
             | '\u{61c}'
             | '\u{200b}'..='\u{200f}'
@@ -39,13 +39,13 @@ fn is_plain(letter: char) -> bool {
             | '\u{2060}'..='\u{206f}'
             | '\u{feff}'
     );
-    !letter.is_control() && !is_hidden
+    !character.is_control() && !is_hidden
 }
 
 /// Cuts access tokens: somebody may send one where its name belongs. Stops when the text is too long to be shown.
 fn without_secrets(mut rest: &str) -> String {
     let mut text = String::new();
-    while let Some(letter) = rest.chars().next()
+    while let Some(character) = rest.chars().next()
         && text.len() <= TEXT_MAX * size_of::<char>()
     {
         if let Some((mark, after)) = split_secret(rest) {
@@ -53,8 +53,8 @@ fn without_secrets(mut rest: &str) -> String {
             text.push('…');
             rest = after;
         } else {
-            text.push(letter);
-            rest = &rest[letter.len_utf8()..];
+            text.push(character);
+            rest = &rest[character.len_utf8()..];
         }
     }
     text
@@ -63,8 +63,9 @@ fn without_secrets(mut rest: &str) -> String {
 /// If the text starts with an access token, returns the token's beginning and the text after the token.
 fn split_secret(text: &str) -> Option<(&'static str, &str)> {
     let (mark, secret) = SECRETS.iter().find_map(|mark| Some((*mark, text.strip_prefix(mark)?)))?;
-    let after =
-        secret.trim_start_matches(|letter: char| letter.is_ascii_alphanumeric() || letter == '_');
+    let after = secret.trim_start_matches(|character: char| {
+        character.is_ascii_alphanumeric() || character == '_'
+    });
     (secret.len() - after.len() >= SECRET_MIN).then_some((mark, after))
 }
 
@@ -84,8 +85,8 @@ pub(crate) fn details(body: &[u8], names: &[&str]) -> Option<String> {
                 named_fields(fields.get(outer)?.get().as_bytes(), &[inner])?.remove(inner)?
             }
         };
-        let shown = if SEARCHED_TEXTS.contains(name) { "…".into() } else { short(value.get()) };
-        Some(((*name).to_owned(), shown))
+        let escaped = if SEARCHED_TEXTS.contains(name) { "…".into() } else { short(value.get()) };
+        Some(((*name).to_owned(), escaped))
     });
     let found: Map<String, Value> = found.collect();
     (!found.is_empty()).then(|| Value::Object(found).to_string())
@@ -128,12 +129,12 @@ impl<'json> Visitor<'json> for NamedFieldsVisitor<'_> {
 fn short(json: &str) -> Value {
     // A parsed list or object can take eighty times the memory of its JSON.
     if json.starts_with(['[', '{']) {
-        return shown(json).into();
+        return escape(json).into();
     }
     match serde_json::from_str(json) {
-        Ok(Value::String(text)) => shown(&text).into(),
+        Ok(Value::String(text)) => escape(&text).into(),
         Ok(scalar) => scalar,
-        Err(_) => shown(json).into(),
+        Err(_) => escape(json).into(),
     }
 }
 
@@ -149,24 +150,24 @@ mod tests {
             ("a\u{202e}b\u{2028}", "a\\u{202e}b\\u{2028}"),
             ("<script>\"'=1", "<script>\"'=1"),
         ] {
-            assert_eq!(shown(text), expected);
+            assert_eq!(escape(text), expected);
         }
-        assert_eq!(shown(&"é".repeat(300)), "é".repeat(200) + "…");
+        assert_eq!(escape(&"é".repeat(300)), "é".repeat(200) + "…");
     }
 
     #[test]
     fn a_secret_is_not_shown_wherever_it_stands() {
         let secret = "0123456789abcdef0123456789abcdef";
         let text = format!("/tokens/q0_{secret}/q1_{secret}_{secret}?");
-        assert_eq!(shown(&text), "/tokens/q0_…/q1_…?");
-        assert_eq!(shown("/queues/q0_mail"), "/queues/q0_mail");
+        assert_eq!(escape(&text), "/tokens/q0_…/q1_…?");
+        assert_eq!(escape("/queues/q0_mail"), "/queues/q0_mail");
     }
 
     #[test]
     fn a_text_of_many_secrets_is_read_only_as_far_as_it_is_shown() {
         let text = format!("q0_{} ", "a".repeat(SECRET_MIN)).repeat(200_000);
         assert!(without_secrets(&text).len() < 1000);
-        assert_eq!(shown(&text), "q0_… ".repeat(40) + "…");
+        assert_eq!(escape(&text), "q0_… ".repeat(40) + "…");
     }
 
     #[test]

@@ -78,7 +78,8 @@ impl RequestBody {
     /// Discards the body of a refused request if that is cheap. Returns whether it has reached the body's end.
     pub(crate) async fn discard(request: &mut Request<Self>) -> bool {
         let is_asking = request.headers().contains_key(EXPECT);
-        let Some(body) = request.body_mut().incoming.as_mut().filter(|it| !it.is_end_stream())
+        let Some(body) =
+            request.body_mut().incoming.as_mut().filter(|incoming| !incoming.is_end_stream())
         else {
             return true;
         };
@@ -130,7 +131,7 @@ pub(crate) async fn read(
     caller: CallerId,
 ) -> Result<Bytes, Failure> {
     let mut part = budget.permit(caller);
-    let body = read_as_it_comes(body.take(), limits, budget, &mut part)
+    let body = read_chunks(body.take(), limits, budget, &mut part)
         .await
         .map_err(|failure| Failure { closes_connection: true, ..failure })?;
     // An empty body isn't compressed, even if the headers name an encoding (as with `curl -d ''`).
@@ -164,7 +165,7 @@ pub(super) fn counted(body: Bytes, mut part: BudgetPermit) -> Result<Bytes, ApiE
     Ok(Bytes::from_owner(BudgetedBody { body, _part: part }))
 }
 
-async fn read_as_it_comes(
+async fn read_chunks(
     mut body: RequestBody,
     limits: &Limits,
     budget: &BodyMemoryBudget,
@@ -196,7 +197,8 @@ async fn read_as_it_comes(
             () = too_late => return Err(too_slow()),
         };
         let Some(frame) = frame else { return Ok(read.into()) };
-        let Ok(chunk) = frame.map_err(|problem| broken_off(&problem))?.into_data() else {
+        let Ok(chunk) = frame.map_err(|problem| interrupted_body_error(&problem))?.into_data()
+        else {
             continue;
         };
         let bytes = read.len() + chunk.len();
@@ -251,7 +253,7 @@ fn too_slow() -> Failure {
     Failure { status: Some(StatusCode::REQUEST_TIMEOUT), ..error.into() }
 }
 
-fn broken_off(problem: &hyper::Error) -> ApiError {
+fn interrupted_body_error(problem: &hyper::Error) -> ApiError {
     let error = format!("The body is incomplete: {problem}.");
     ApiError::new(Code::InvalidJson, error).with("field", "body")
 }

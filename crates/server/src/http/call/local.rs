@@ -18,13 +18,13 @@ use crate::http::{
 pub(crate) struct OperatorCall(pub(crate) Call);
 
 impl FromRequest for OperatorCall {
-    async fn of(arrival: AdmittedRequest) -> Result<Self, Failure> {
-        let checked = match arrival.caller.reach {
+    async fn from_request(arrival: AdmittedRequest) -> Result<Self, Failure> {
+        let checked = match arrival.caller.admin_origin {
             AllowedAdminOrigin::Everywhere => Ok(()),
             AllowedAdminOrigin::Machine => check_local(&arrival),
         };
         // Reads the request even if it is refused, so that the connection can be used again.
-        let call = Call::of(arrival).await?;
+        let call = Call::from_request(arrival).await?;
         checked?;
         Ok(Self(call))
     }
@@ -35,11 +35,11 @@ impl FromRequest for OperatorCall {
 pub(crate) struct BackupCall(pub(crate) Call);
 
 impl FromRequest for BackupCall {
-    async fn of(arrival: AdmittedRequest) -> Result<Self, Failure> {
+    async fn from_request(arrival: AdmittedRequest) -> Result<Self, Failure> {
         if arrival.caller.may_back_up() {
-            return Call::of(arrival).await.map(Self);
+            return Call::from_request(arrival).await.map(Self);
         }
-        OperatorCall::of(arrival).await.map(|call| Self(call.0))
+        OperatorCall::from_request(arrival).await.map(|call| Self(call.0))
     }
 }
 

@@ -6,7 +6,7 @@ use wire::ApiError;
 
 const FIELD: &str = "X-Queue-If-Version";
 
-pub(super) fn of(header: Option<&HeaderValue>) -> Result<Option<Precondition>, ApiError> {
+pub(super) fn parse_header(header: Option<&HeaderValue>) -> Result<Option<Precondition>, ApiError> {
     let Some(header) = header else { return Ok(None) };
     let text = header.to_str().unwrap_or_default();
     if text == "none" {

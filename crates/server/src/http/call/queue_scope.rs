@@ -1,6 +1,6 @@
 //! Confines the calls of a queue-scoped token to the token's queues.
 //!
-//! The state machine enforces this ([`state::Command::Within`]).
+//! The state machine enforces this ([`state::Command::Restricted`]).
 
 use std::sync::Arc;
 
@@ -17,8 +17,8 @@ use super::request::Call;
 /// Whether the state machine can keep a command within a token's queues.
 fn is_restrictable(command: &Command) -> bool {
     match command {
-        Command::CancelLate(_)
-        | Command::Send(_)
+        Command::CancelByToken(_)
+        | Command::SendMessage(_)
         | Command::Signal(_)
         | Command::Cancel(_)
         | Command::Heartbeat(_)
@@ -26,14 +26,14 @@ fn is_restrictable(command: &Command) -> bool {
         | Command::Operate(_)
         | Command::OperateIf(..)
         | Command::Announce(_) => true,
-        Command::Within(_) => false,
-        _ => command.added().is_some() || command.holdings().next().is_some(),
+        Command::Restricted(_) => false,
+        _ => command.added().is_some() || command.leases().next().is_some(),
     }
 }
 
 impl Call {
     /// Whether the caller may see a job of this queue. `None` stands for a queue that is no longer known.
-    pub(crate) fn sees(&self, queue: Option<&QueueName>) -> bool {
+    pub(crate) fn may_see_queue(&self, queue: Option<&QueueName>) -> bool {
         self.limits().is_none_or(|limits| queue.is_some_and(|queue| limits.has_queue(queue)))
     }
 
@@ -43,13 +43,13 @@ impl Call {
     }
 
     /// The caller's queues, if it has only some.
-    pub(crate) fn reach(&self) -> Option<QueueRestriction> {
+    pub(crate) fn restriction(&self) -> Option<QueueRestriction> {
         self.limits().map(|limits| QueueRestriction(Arc::new(limits.queues.clone())))
     }
 
     /// The worker that calls under this name.
     pub(crate) fn worker(&self, name: WorkerId) -> WorkerId {
-        self.reach().map(|reach| reach.worker(&name)).unwrap_or(name)
+        self.restriction().map(|restriction| restriction.worker(&name)).unwrap_or(name)
     }
 
     /// The id under which the state remembers an operation of this caller. Tokens with the same queues have the same request
@@ -70,18 +70,18 @@ impl Call {
     }
 
     /// Limits an operation of the SQS API, which checks its queues itself, as soon as the log's version allows that.
-    pub(crate) fn within_if_supported(&self, command: Command) -> Command {
-        match self.reach() {
-            Some(reach) if self.server.handle.has_log_version(Version::TENTH) => {
-                reach.limit(command)
+    pub(crate) fn restrict_if_supported(&self, command: Command) -> Command {
+        match self.restriction() {
+            Some(restriction) if self.server.handle.has_log_version(Version::TENTH) => {
+                restriction.limit(command)
             }
             _ => command,
         }
     }
 
     /// Limits commands to the caller's queues. Fails if one of them names another queue.
-    pub(crate) fn within(&self, commands: Vec<Command>) -> Result<Vec<Command>, ApiError> {
-        let Some(restriction) = self.reach() else { return Ok(commands) };
+    pub(crate) fn restrict(&self, commands: Vec<Command>) -> Result<Vec<Command>, ApiError> {
+        let Some(restriction) = self.restriction() else { return Ok(commands) };
         if !commands.iter().all(is_restrictable) {
             return Err(all_queues_needed());
         }
@@ -95,7 +95,7 @@ impl Call {
             _ => None,
         });
         let mut queues = new_jobs.map(|job| &job.queue).chain(batches);
-        if let Some(queue) = queues.find(|queue| !self.sees(Some(queue))) {
+        if let Some(queue) = queues.find(|queue| !self.may_see_queue(Some(queue))) {
             return Err(foreign_queue(queue.as_str()));
         }
 
@@ -109,13 +109,13 @@ impl Call {
             Action::RetryJobs(retry) => self.filters_within(Some(&retry.queue)),
             Action::DiscardJobs(discard) => self.filters_within(Some(&discard.queue)),
             Action::ChangeJob(one) => self.filters_within(one.change.queue.as_ref()),
-            Action::OnJobs(bulk) => match &bulk.action {
+            Action::Bulk(bulk) => match &bulk.action {
                 BulkAction::Change(change) => self.filters_within(change.queue.as_ref()),
                 _ => Ok(()),
             },
             Action::ConfigureQueue(configure) | Action::ConfigureQueueWithPeriod(configure, _) => {
                 match &configure.retries.dead_letters_to {
-                    Patch::Set(target) if !self.sees(Some(target)) => {
+                    Patch::Set(target) if !self.may_see_queue(Some(target)) => {
                         Err(foreign_queue_in("dead_letters_to", target.as_str()))
                     }
                     _ => Ok(()),
@@ -127,7 +127,7 @@ impl Call {
 
     /// Fails if a schedule of this job could affect other queues. The state machine doesn't let it replace one of another queue.
     fn schedules_within(&self, job: &NewJob) -> Result<(), ApiError> {
-        if !self.sees(Some(&job.queue)) {
+        if !self.may_see_queue(Some(&job.queue)) {
             return Err(foreign_queue(job.queue.as_str()));
         }
         if job.group.is_some() {
@@ -137,10 +137,10 @@ impl Call {
         Ok(())
     }
 
-    /// Fails if a request names a queue that the caller may not see. A filter without a queue needs [`Call::reach`].
+    /// Fails if a request names a queue that the caller may not see. A filter without a queue needs [`Call::restriction`].
     pub(crate) fn filters_within(&self, queue: Option<&QueueName>) -> Result<(), ApiError> {
         match queue {
-            Some(queue) if !self.sees(Some(queue)) => Err(foreign_queue(queue.as_str())),
+            Some(queue) if !self.may_see_queue(Some(queue)) => Err(foreign_queue(queue.as_str())),
             _ => Ok(()),
         }
     }

@@ -52,7 +52,8 @@ pub(crate) struct TurnAfterBody;
 
 /// The argument of a handler, built from an arrival. If that fails, the failure is the response.
 pub(crate) trait FromRequest: Sized {
-    fn of(arrival: AdmittedRequest) -> impl Future<Output = Result<Self, Failure>> + Send;
+    fn from_request(arrival: AdmittedRequest)
+    -> impl Future<Output = Result<Self, Failure>> + Send;
 }
 
 /// One call, completely read.
@@ -86,7 +87,7 @@ struct CallHeaders<'request> {
 
 impl<'request> CallHeaders<'request> {
     /// A request has few headers, so looking at all is faster than hashing three names.
-    fn of(headers: &'request HeaderMap) -> Self {
+    fn from_headers(headers: &'request HeaderMap) -> Self {
         let mut found = Self::default();
         for (name, value) in headers {
             let first = match name.as_str() {
@@ -103,17 +104,18 @@ impl<'request> CallHeaders<'request> {
 
 /// For handlers that report failures in their own format.
 impl FromRequest for AdmittedRequest {
-    async fn of(arrival: AdmittedRequest) -> Result<Self, Failure> {
+    async fn from_request(arrival: AdmittedRequest) -> Result<Self, Failure> {
         Ok(arrival)
     }
 }
 
 impl FromRequest for Call {
-    async fn of(arrival: AdmittedRequest) -> Result<Self, Failure> {
+    async fn from_request(arrival: AdmittedRequest) -> Result<Self, Failure> {
         let AdmittedRequest { mut request, parameter, server, activity, peer, caller, details } =
             arrival;
         let takes_body = !matches!(*request.method(), Method::GET | Method::HEAD);
-        let encoding = if takes_body { ContentEncoding::of(request.headers()) } else { Ok(None) };
+        let encoding =
+            if takes_body { ContentEncoding::from_headers(request.headers()) } else { Ok(None) };
         let encoding = encoding.map_err(Failure::unsupported_encoding)?;
 
         // Reads the body even if nothing uses it, because hyper closes the connection otherwise.
@@ -134,10 +136,10 @@ impl FromRequest for Call {
             details.read(&body);
         }
 
-        let headers = CallHeaders::of(request.headers());
+        let headers = CallHeaders::from_headers(request.headers());
         let hold = hold(headers.hold_ms, server.limits.hold.get())?;
         let idempotency_key = idempotency_key(headers.idempotency_key)?;
-        let precondition = precondition::of(headers.if_version)?;
+        let precondition = precondition::parse_header(headers.if_version)?;
         let query = request.uri().query().map(str::to_owned);
         Ok(Self {
             server,
@@ -155,9 +157,9 @@ impl FromRequest for Call {
 
 /// For the dashboard's files, which read more headers than a [`Call`] has.
 impl FromRequest for (HeaderMap, Call) {
-    async fn of(arrival: AdmittedRequest) -> Result<Self, Failure> {
+    async fn from_request(arrival: AdmittedRequest) -> Result<Self, Failure> {
         let headers = arrival.request.headers().clone();
-        Ok((headers, Call::of(arrival).await?))
+        Ok((headers, Call::from_request(arrival).await?))
     }
 }
 
@@ -256,7 +258,7 @@ impl Call {
         let operation = Operation { request_id: self.stored_request_id(request_id), action };
         let command = match self.precondition {
             Some(expected) if operation.action.record().is_some() => {
-                self.must_follow(Version::TENTH).await?;
+                self.require_log_version(Version::TENTH).await?;
                 Command::OperateIf(Box::new(operation), expected)
             }
             _ => Command::Operate(operation),
@@ -267,7 +269,7 @@ impl Call {
     }
 
     /// Fails unless the cluster has switched to this version of the log or a later one.
-    pub(crate) async fn must_follow(&self, version: Version) -> Result<(), Failure> {
+    pub(crate) async fn require_log_version(&self, version: Version) -> Result<(), Failure> {
         if self.server.handle.has_log_version(version) {
             return Ok(());
         }
@@ -317,11 +319,11 @@ impl Call {
         if self.precondition.is_some() && !matches!(commands[..], [Command::OperateIf(..)]) {
             return Err(precondition::unsupported().into());
         }
-        self.must_follow(Version::OLDEST_SERVED).await?;
+        self.require_log_version(Version::OLDEST_SERVED).await?;
 
-        let commands = self.within(commands)?;
+        let commands = self.restrict(commands)?;
         if self.limits().is_some() && commands.iter().any(|command| command.operation().is_some()) {
-            self.must_follow(Version::TENTH).await?;
+            self.require_log_version(Version::TENTH).await?;
         }
 
         let handle = &self.server.handle;
@@ -345,7 +347,11 @@ impl Call {
     }
 
     /// Proposes a command for one job, and responds with its result.
-    pub(crate) async fn settle(&self, job: JobId, command: Command) -> Result<Reply, Failure> {
+    pub(crate) async fn submit_for_job(
+        &self,
+        job: JobId,
+        command: Command,
+    ) -> Result<Reply, Failure> {
         let outcome = self.submit_one(command).await?;
         let body = present::settled(job, outcome)?;
         Ok(Reply::ok(&body).at(body.rev))
@@ -412,7 +418,7 @@ mod tests {
         let key = |value: &'static str| {
             let mut headers = HeaderMap::new();
             headers.insert("idempotency-key", HeaderValue::from_static(value));
-            idempotency_key(CallHeaders::of(&headers).idempotency_key)
+            idempotency_key(CallHeaders::from_headers(&headers).idempotency_key)
         };
         assert_eq!(idempotency_key(None).unwrap(), None);
         assert_eq!(key("\"a-1\"").unwrap(), Some(RequestId::parse("a-1").unwrap()));
@@ -425,7 +431,7 @@ mod tests {
     fn held(value: &'static str) -> Result<Duration, ApiError> {
         let mut headers = HeaderMap::new();
         headers.insert("x-queue-hold-ms", HeaderValue::from_static(value));
-        hold(CallHeaders::of(&headers).hold_ms, Duration::from_secs(5))
+        hold(CallHeaders::from_headers(&headers).hold_ms, Duration::from_secs(5))
     }
 
     #[test]

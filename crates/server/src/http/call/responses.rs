@@ -45,7 +45,7 @@ impl Call {
 
     async fn merged_into(&self, id: &JobId, awaited: &mut Option<Rev>) -> Option<Box<JobView>> {
         match self.read_after_write(awaited, |state| state.job(id)).await? {
-            JobOrTombstone::Job(job) if self.sees(Some(&job.queue)) => Some(job),
+            JobOrTombstone::Job(job) if self.may_see_queue(Some(&job.queue)) => Some(job),
             _ => None,
         }
     }
@@ -67,17 +67,20 @@ impl Call {
     }
 
     /// A job as this caller gets it: without the names of other tokens' queues.
-    pub(crate) fn shown(&self, mut job: Job) -> Job {
+    pub(crate) fn redact_job(&self, mut job: Job) -> Job {
         for queue in
             job.changes.iter_mut().map(|change| &mut change.queue).chain([&mut job.dead_letter_of])
         {
-            queue.take_if(|former| !self.sees(Some(former)));
+            queue.take_if(|former| !self.may_see_queue(Some(former)));
         }
         job
     }
 
-    /// Like [`Call::shown`], and also removes the parent and the dependencies in other queues, and the errors that name them.
-    pub(crate) async fn show_all(&self, jobs: Vec<Job>) -> Result<Vec<Job>, Failure> {
+    /// Like [`Call::redact_job`], and also removes the parent and the dependencies in other queues, and the errors that name them.
+    pub(crate) async fn redact_job_and_relations(
+        &self,
+        jobs: Vec<Job>,
+    ) -> Result<Vec<Job>, Failure> {
         if self.limits().is_none() {
             return Ok(jobs);
         }
@@ -87,7 +90,7 @@ impl Call {
             dependencies.chain(jobs.iter().filter_map(parent_of)).collect();
         let foreign = self.foreign_among(named.into_iter().collect()).await?;
 
-        let mut shown = Vec::with_capacity(jobs.len());
+        let mut visible_jobs = Vec::with_capacity(jobs.len());
         for mut job in jobs {
             if parent_of(&job).is_some_and(|id| foreign.contains(&id)) {
                 job.tags.remove(PARENT_TAG);
@@ -98,13 +101,13 @@ impl Call {
                 job.error = Some(HIDDEN_DEPENDENCY.to_owned());
                 job.error_group = None;
             }
-            shown.push(self.shown(job));
+            visible_jobs.push(self.redact_job(job));
         }
-        Ok(shown)
+        Ok(visible_jobs)
     }
 
     /// An error as this caller gets it, if the queue of the dependency that it may name is unknown.
-    pub(crate) fn shown_error<'text>(&self, error: &'text str) -> &'text str {
+    pub(crate) fn redact_error<'text>(&self, error: &'text str) -> &'text str {
         if self.limits().is_some() { without_dependency(error) } else { error }
     }
 
@@ -128,7 +131,7 @@ impl Call {
                 {
                     queue = Some(archived.queue);
                 }
-                if !self.sees(queue.as_ref()) {
+                if !self.may_see_queue(queue.as_ref()) {
                     foreign.insert(id.clone());
                 }
             }

@@ -45,7 +45,7 @@ pub(crate) struct Route {
     pub(crate) takes_precondition: bool,
     /// Whether its calls wait while others need the CPU.
     pub(crate) takes_turns: bool,
-    pub(crate) answer: ResponseContent,
+    pub(crate) response: ResponseContent,
     /// The possible statuses of a successful response.
     pub(crate) statuses: &'static [u16],
     /// The typical errors of the route. All routes can have others, such as `invalid_argument`.
@@ -68,7 +68,7 @@ impl Handler {
         F: Future<Output = Result<A, Failure>> + Send + 'static,
         A: Into<Response> + 'static,
     {
-        let respond = async move |arrival| handle(C::of(arrival).await?).await;
+        let respond = async move |arrival| handle(C::from_request(arrival).await?).await;
         Self(Box::new(move |arrival| {
             Box::pin(async move { respond(arrival).await.map_or_else(Response::from, A::into) })
         }))
@@ -124,7 +124,7 @@ impl Route {
             takes_idempotency_key: false,
             takes_precondition: false,
             takes_turns: false,
-            answer: ResponseContent::Other("application/json"),
+            response: ResponseContent::Other("application/json"),
             statuses: &[200],
             errors: &[],
             audited: None,
@@ -139,7 +139,7 @@ impl Route {
     }
 
     /// Admits tokens for some queues. The handler must neither show nor change anything of other queues (S26).
-    pub(crate) fn confined(self) -> Self {
+    pub(crate) fn for_restricted_tokens(self) -> Self {
         Self { is_confined: true, ..self }
     }
 
@@ -154,7 +154,7 @@ impl Route {
     }
 
     /// Sets the type of the parameter in the path.
-    pub(crate) fn of<T: JsonSchema>(self) -> Self {
+    pub(crate) fn with_request_type<T: JsonSchema>(self) -> Self {
         Self { path_parameter: Some(schema_of::<T>), ..self }
     }
 
@@ -202,22 +202,22 @@ impl Route {
 
     /// Responds with a `T` as JSON.
     pub(crate) fn returns<T: JsonSchema>(self) -> Self {
-        Self { answer: ResponseContent::Json(schema_of::<T>), ..self }
+        Self { response: ResponseContent::Json(schema_of::<T>), ..self }
     }
 
     /// Responds with a `T` as JSON, or with CSV.
     pub(crate) fn returns_or_csv<T: JsonSchema>(self) -> Self {
-        Self { answer: ResponseContent::JsonOrCsv(schema_of::<T>), ..self }
+        Self { response: ResponseContent::JsonOrCsv(schema_of::<T>), ..self }
     }
 
     /// Responds with a stream of server-sent events, each of which has a `T` as its data.
     pub(crate) fn streams<T: JsonSchema>(self) -> Self {
-        Self { answer: ResponseContent::Events(schema_of::<T>), ..self }
+        Self { response: ResponseContent::Events(schema_of::<T>), ..self }
     }
 
     /// Responds with a body of this media type.
     pub(crate) fn returns_media(self, media_type: &'static str) -> Self {
-        Self { answer: ResponseContent::Other(media_type), ..self }
+        Self { response: ResponseContent::Other(media_type), ..self }
     }
 
     /// Sets the possible statuses of a successful response, instead of 200.

@@ -74,11 +74,12 @@ impl<'call> MultiEntryCall<'call> {
     pub(crate) fn new(
         call: &'call Call,
         named: Option<RequestId>,
-        asked: &str,
+        filter_text: &str,
     ) -> Result<Self, ApiError> {
         let request_id = call.request_id(named)?;
         let stored_id = call.stored_request_id(&request_id);
-        let hash = Sha256::new_with_prefix(format!("{stored_id} ")).chain_update(asked).finalize();
+        let hash =
+            Sha256::new_with_prefix(format!("{stored_id} ")).chain_update(filter_text).finalize();
         let digits = HEXLOWER.encode(&hash[..16]);
         let prefix = RequestId::parse(&format!("step:{digits}:")).expect("it is a name");
         Ok(Self { call, request_id, prefix, done: Vec::new() })
@@ -96,7 +97,7 @@ impl<'call> MultiEntryCall<'call> {
 
     /// Executes a plan that was made after a linearizable read, and returns the response to the whole call. `None` if another
     /// attempt of the call has come further: then the caller must plan again for what is left after [`MultiEntryCall::done`].
-    pub(crate) async fn carry_out(
+    pub(crate) async fn execute_plan(
         &mut self,
         plan: StepPlan,
     ) -> Result<Option<(OperationResult, Rev)>, Failure> {
@@ -131,7 +132,7 @@ impl<'call> MultiEntryCall<'call> {
     }
 
     fn remembered(&self, state: &State) -> Vec<(usize, OperationResult)> {
-        let responses = state.answers_under(&self.prefix);
+        let responses = state.operation_replies_under(&self.prefix);
         let read = responses.filter_map(|(number, response)| {
             Some((number.parse().ok()?, present::operated(response.clone())?))
         });
@@ -180,14 +181,14 @@ impl<'call> MultiEntryCall<'call> {
     /// Takes the call's own request id, and adds up the responses of the steps.
     async fn finish(&self) -> Result<(OperationResult, Rev), Failure> {
         let nothing = BulkCommand {
-            asked: self.prefix.as_str().into(),
+            filter_text: self.prefix.as_str().into(),
             jobs: Vec::new(),
             states: Vec::new(),
             action: BulkAction::Cancel,
             by: None,
             next: None,
         };
-        let action = Action::OnJobs(Box::new(nothing));
+        let action = Action::Bulk(Box::new(nothing));
         let (end, rev) = self.call.operate(Some(self.request_id.clone()), action).await?;
         let last = self.done().next_back();
         let whole = OperationResult {

@@ -61,7 +61,7 @@ struct ActivityState {
     in_flight: usize,
     /// The deadline of each unwritten response, with the response's number. Over HTTP/2 a client can refuse responses
     /// through its flow-control windows without blocking any write, so writes don't show this.
-    answers: BTreeSet<(Instant, u64)>,
+    response_deadlines: BTreeSet<(Instant, u64)>,
     next_answer: u64,
     /// The part of [`OWN_BYTES`] that complete responses take; streams don't count.
     answers_bytes: usize,
@@ -110,7 +110,7 @@ impl Activity {
             shared_bytes: Arc::clone(shared_bytes),
             now: Mutex::new(ActivityState {
                 in_flight: 0,
-                answers: BTreeSet::new(),
+                response_deadlines: BTreeSet::new(),
                 next_answer: 0,
                 answers_bytes: 0,
                 copied: None,
@@ -208,7 +208,7 @@ impl Activity {
         let mut state = self.state();
         let delivered = std::mem::take(&mut state.unflushed);
         if let Some(response) = state.copied.take() {
-            state.answers.remove(&response);
+            state.response_deadlines.remove(&response);
         }
         state.unwritten = 0;
         let is_vital = std::mem::take(&mut state.is_vital);
@@ -275,7 +275,7 @@ impl Activity {
 
     /// Fails while the caller's unread responses take too much of [`Limits::answers_bytes_max`].
     pub(crate) fn check_capacity(&self, caller: CallerId) -> Result<(), ApiError> {
-        if self.shared_bytes.has_room_for(caller) {
+        if self.shared_bytes.has_headroom_for(caller) {
             return Ok(());
         }
         let error = "This node is still sending too many large answers. Try again later.";
@@ -299,8 +299,10 @@ impl Activity {
             (0, true) => Some((state.since + self.header_timeout, MissedDeadline::Header)),
             (0, false) => Some((state.since + self.idle_timeout.max(pause), MissedDeadline::Idle)),
         };
-        let response =
-            state.answers.first().map(|(deadline, _)| (*deadline, MissedDeadline::Answer));
+        let response = state
+            .response_deadlines
+            .first()
+            .map(|(deadline, _)| (*deadline, MissedDeadline::Answer));
         [write, read, response].into_iter().flatten().min_by_key(|(deadline, _)| *deadline)
     }
 }
@@ -317,7 +319,7 @@ pub(crate) struct InFlightRequest {
 #[derive(Debug, Default)]
 struct UnreadResponse {
     /// Its entry in [`ActivityState::returns`].
-    answer: Option<(Instant, u64)>,
+    deadline: Option<(Instant, u64)>,
     /// Its part of [`ActivityState::answers_bytes`]; 0 for a stream.
     bytes: usize,
     /// The rest of its bytes, if any.
@@ -330,12 +332,12 @@ struct UnreadResponse {
 impl InFlightRequest {
     /// Cuts the connection if the cluster stops accepting these credentials before the response is written.
     pub(crate) fn uses(&mut self, credentials: Credentials) {
-        self.credentials = Some(self.activity.in_use.note(credentials));
+        self.credentials = Some(self.activity.in_use.record(credentials));
     }
 
     /// Notes that a response of this many bytes is ready, so that the client must now read it in time. Fails if there
     /// is no memory left for the response. The response counts even then, until a smaller response replaces it.
-    pub(crate) fn answered(&self, caller: CallerId, bytes: usize) -> Result<(), ApiError> {
+    pub(crate) fn on_response_ready(&self, caller: CallerId, bytes: usize) -> Result<(), ApiError> {
         let (mut due, mut state) = (self.due(), self.activity.state());
         self.set_deadline(&mut due, &mut state, bytes as u64);
         let others = state.answers_bytes - due.bytes;
@@ -375,10 +377,10 @@ impl InFlightRequest {
     pub(crate) fn taken(&self) {
         let mut due = self.due();
         due.pieces -= 1;
-        let Some(response) = due.answer.filter(|_| due.pieces == 0) else { return };
+        let Some(response) = due.deadline.filter(|_| due.pieces == 0) else { return };
         let mut state = self.activity.state();
         if state.is_http2 {
-            state.answers.remove(&response);
+            state.response_deadlines.remove(&response);
         } else {
             state.copied = Some(response);
         }
@@ -403,9 +405,9 @@ impl InFlightRequest {
         }
         let response = (deadline, state.next_answer);
         state.next_answer += 1;
-        state.answers.insert(response);
-        if let Some(before) = due.answer.replace(response) {
-            state.answers.remove(&before);
+        state.response_deadlines.insert(response);
+        if let Some(before) = due.deadline.replace(response) {
+            state.response_deadlines.remove(&before);
         }
     }
 }
@@ -414,8 +416,8 @@ impl Drop for InFlightRequest {
     fn drop(&mut self) {
         let mut state = self.activity.state();
         let due = self.due.get_mut().unwrap_or_else(PoisonError::into_inner);
-        if let Some(response) = &due.answer {
-            state.answers.remove(response);
+        if let Some(response) = &due.deadline {
+            state.response_deadlines.remove(response);
             if state.copied == Some(*response) {
                 state.copied = None;
             }
@@ -447,7 +449,7 @@ mod tests {
         bytes: usize,
     ) -> InFlightRequest {
         let in_flight = activity.begin(version);
-        in_flight.answered(CallerId::ANONYMOUS, bytes).unwrap();
+        in_flight.on_response_ready(CallerId::ANONYMOUS, bytes).unwrap();
         in_flight
     }
 
@@ -643,20 +645,20 @@ mod tests {
         let taken_late = answered(&first, hyper::Version::HTTP_2, OWN_BYTES + (8 << 20));
         let refused = second.begin(hyper::Version::HTTP_2);
         assert_eq!(
-            refused.answered(CallerId::ANONYMOUS, 1 << 20).unwrap_err().code,
+            refused.on_response_ready(CallerId::ANONYMOUS, 1 << 20).unwrap_err().code,
             Code::RateLimited
         );
         assert!(
             second.check_capacity(CallerId::ANONYMOUS).is_err(),
             "it is counted, for a claim is answered all the same"
         );
-        refused.answered(CallerId::ANONYMOUS, 100).unwrap();
+        refused.on_response_ready(CallerId::ANONYMOUS, 100).unwrap();
         second.check_capacity(CallerId::ANONYMOUS).unwrap();
         let small = [(); 63].map(|()| answered(&second, hyper::Version::HTTP_2, 1 << 10));
         let many = second.begin(hyper::Version::HTTP_2);
-        assert!(many.answered(CallerId::ANONYMOUS, 1 << 10).is_err(), "small ones add up");
+        assert!(many.on_response_ready(CallerId::ANONYMOUS, 1 << 10).is_err(), "small ones add up");
         drop(taken_late);
-        many.answered(CallerId::ANONYMOUS, 1 << 20).unwrap();
+        many.on_response_ready(CallerId::ANONYMOUS, 1 << 20).unwrap();
         drop((small, many, refused));
         assert!(shared.by_caller().is_empty());
     }

@@ -46,7 +46,7 @@ impl Credentials {
 /// The credentials of a connection's requests in flight.
 #[derive(Debug, Default)]
 pub(crate) struct ActiveCredentials {
-    noted: Mutex<CredentialList>,
+    credentials: Mutex<CredentialList>,
     /// Notified when [`CredentialList::look_at`] becomes earlier.
     is_due_sooner: Notify,
 }
@@ -60,7 +60,7 @@ struct CredentialList {
 
 impl ActiveCredentials {
     /// Notes the credentials of a request until the returned guard is dropped.
-    pub(crate) fn note(self: &Arc<Self>, credentials: Credentials) -> CredentialGuard {
+    pub(crate) fn record(self: &Arc<Self>, credentials: Credentials) -> CredentialGuard {
         let mut noted = self.lock();
         noted.all.push(credentials);
         if let Some(end) = credentials.expires_at()
@@ -109,7 +109,7 @@ impl ActiveCredentials {
     }
 
     fn lock(&self) -> MutexGuard<'_, CredentialList> {
-        self.noted.lock().unwrap_or_else(PoisonError::into_inner)
+        self.credentials.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -142,14 +142,14 @@ mod tests {
         let is_cut = async || {
             timeout(Duration::ZERO, in_use.refused(access.clone(), WallMs::default)).await.is_ok()
         };
-        let guard = in_use.note(Credentials::None);
+        let guard = in_use.record(Credentials::None);
         assert!(!is_cut().await, "nothing changed");
         changes.send_modify(|access| access.is_closed = true);
         assert!(is_cut().await);
         drop(guard);
         assert!(!is_cut().await, "no request is left");
         let _guard =
-            in_use.note(Credentials::Token { secret: SecretHash([1; 32]), expires_at: None });
+            in_use.record(Credentials::Token { secret: SecretHash([1; 32]), expires_at: None });
         assert!(is_cut().await, "the cluster doesn't know this token");
     }
 
@@ -161,9 +161,9 @@ mod tests {
         let until =
             |ms| Credentials::Token { secret: SecretHash([1; 32]), expires_at: Some(WallMs(ms)) };
         let calls = async {
-            drop(in_use.note(until(1_000)));
+            drop(in_use.record(until(1_000)));
             sleep(Duration::from_secs(2)).await;
-            in_use.note(until(100_000))
+            in_use.record(until(100_000))
         };
         let both = async { tokio::join!(in_use.refused(access, now), calls) };
         timeout(Duration::from_hours(1), both).await.expect("it is cut");

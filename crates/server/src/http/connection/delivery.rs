@@ -27,35 +27,32 @@ const HOLD: Duration = Duration::from_secs(5);
 pub(crate) struct UndeliveredJobs {
     handle: Handle,
     runtime: Runtime,
-    holdings: Vec<LeaseRef>,
+    leases: Vec<LeaseRef>,
 }
 
 impl UndeliveredJobs {
     /// Must be called on the server's runtime, because the release runs there.
-    pub(crate) fn new(handle: Handle, holdings: Vec<LeaseRef>) -> Self {
-        Self { handle, runtime: Runtime::current(), holdings }
+    pub(crate) fn new(handle: Handle, leases: Vec<LeaseRef>) -> Self {
+        Self { handle, runtime: Runtime::current(), leases }
     }
 
     /// Keeps the jobs granted, because the kernel has the response.
     pub(crate) fn delivered(mut self) {
-        self.holdings.clear();
+        self.leases.clear();
     }
 }
 
 impl Drop for UndeliveredJobs {
     fn drop(&mut self) {
-        let holdings = std::mem::take(&mut self.holdings);
-        if holdings.is_empty() {
+        let leases = std::mem::take(&mut self.leases);
+        if leases.is_empty() {
             return;
         }
-        tracing::info!(
-            jobs = holdings.len(),
-            "released jobs whose response could not be delivered"
-        );
+        tracing::info!(jobs = leases.len(), "released jobs whose response could not be delivered");
         let handle = self.handle.clone();
         self.runtime.spawn(async move {
-            let release = |holding| ReleaseWithDetails::undelivered(holding, 0).command();
-            let commands = holdings.into_iter().map(release).collect();
+            let release = |lease| ReleaseWithDetails::undelivered(lease, 0).command();
+            let commands = leases.into_iter().map(release).collect();
             if let Err(unavailable) = handle.submit(commands, HOLD).await {
                 tracing::warn!(%unavailable, "could not release an undelivered job; its lease will expire");
             }

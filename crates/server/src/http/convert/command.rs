@@ -89,38 +89,38 @@ pub fn add_one(id: JobId, request: wire::AddRequest) -> Command {
 }
 
 /// The command that adds jobs. It is the shortest one that fits.
-pub(crate) fn add(wanted: impl AsRef<[JobToAdd]> + IntoIterator<Item = JobToAdd>) -> Command {
-    if wanted.as_ref().iter().all(JobToAdd::is_plain) {
-        let jobs = wanted.into_iter().map(|wanted| wanted.job).collect();
+pub(crate) fn add(target: impl AsRef<[JobToAdd]> + IntoIterator<Item = JobToAdd>) -> Command {
+    if target.as_ref().iter().all(JobToAdd::is_plain) {
+        let jobs = target.into_iter().map(|jobs| jobs.job).collect();
         return Command::Add(Add { jobs });
     }
 
-    let modes = modes(wanted.as_ref());
-    let add = with_conditions(wanted.into_iter().collect());
+    let modes = modes(target.as_ref());
+    let add = with_conditions(target.into_iter().collect());
     match modes {
         Some(modes) => Command::AddUnique(Box::new(AddUnique { add, modes })),
-        None => Command::AddWith(add),
+        None => Command::AddWithConditions(add),
     }
 }
 
 /// The jobs, their conditions, and the queues that they make private.
-pub(crate) fn with_conditions(wanted: Vec<JobToAdd>) -> AddWithConditions {
-    let private = wanted.iter().filter(|wanted| wanted.is_private);
-    let private: BTreeSet<QueueName> = private.map(|wanted| wanted.job.queue.clone()).collect();
-    let (jobs, conditions) = apart(wanted);
-    AddWithConditions { jobs, conditions, private }
+pub(crate) fn with_conditions(job_to_adds: Vec<JobToAdd>) -> AddWithConditions {
+    let private = job_to_adds.iter().filter(|jobs| jobs.is_private);
+    let private_queues: BTreeSet<QueueName> = private.map(|jobs| jobs.job.queue.clone()).collect();
+    let (jobs, conditions) = split_conditions(job_to_adds);
+    AddWithConditions { jobs, conditions, private_queues }
 }
 
 /// The mode of each job; `None` if no job has `unique`.
-fn modes(wanted: &[JobToAdd]) -> Option<Vec<Option<OnDuplicate>>> {
-    let modes = wanted.iter().map(|wanted| wanted.mode);
+fn modes(jobs: &[JobToAdd]) -> Option<Vec<Option<OnDuplicate>>> {
+    let modes = jobs.iter().map(|jobs| jobs.mode);
     modes.clone().any(|mode| mode.is_some()).then(|| modes.collect())
 }
 
 /// Separates jobs from their conditions. The list of conditions is empty if no job has any.
-fn apart(wanted: Vec<JobToAdd>) -> (Vec<NewJob>, Vec<Conditions>) {
-    let has_any = wanted.iter().any(|wanted| !wanted.conditions.is_empty());
-    let (jobs, conditions) = wanted.into_iter().map(|it| (it.job, it.conditions)).unzip();
+fn split_conditions(job_to_adds: Vec<JobToAdd>) -> (Vec<NewJob>, Vec<Conditions>) {
+    let has_any = job_to_adds.iter().any(|jobs| !jobs.conditions.is_empty());
+    let (jobs, conditions) = job_to_adds.into_iter().map(|job| (job.job, job.conditions)).unzip();
     (jobs, if has_any { conditions } else { Vec::new() })
 }
 
@@ -207,10 +207,10 @@ pub fn claim(
 
 /// The heartbeat that a request describes.
 pub fn heartbeat(heartbeat: wire::HeartbeatRequest) -> Heartbeat {
-    let items = heartbeat.items.into_iter().map(|beat| HeartbeatItem {
-        holding: LeaseRef { job: beat.work_id, token: beat.token },
-        lease_ms: beat.lease_ms,
-        progress: beat.progress.map(json_bytes),
+    let items = heartbeat.items.into_iter().map(|item| HeartbeatItem {
+        lease: LeaseRef { job: item.work_id, token: item.token },
+        lease_ms: item.lease_ms,
+        progress: item.progress.map(json_bytes),
     });
     Heartbeat { worker: heartbeat.node_id, items: items.collect() }
 }
@@ -223,12 +223,12 @@ pub fn complete(complete: wire::CompleteRequest, fresh_id: impl Fn() -> JobId) -
     });
     let then: Vec<JobToAdd> = then.collect();
     let modes = modes(&then);
-    let (then, conditions) = apart(then);
+    let (follow_ups, conditions) = split_conditions(then);
     let omitted = complete.result_omitted.as_deref().map(state::omitted_result);
     let complete = Complete {
-        holding: LeaseRef { job: complete.work_id, token: complete.token },
+        lease: LeaseRef { job: complete.work_id, token: complete.token },
         result: omitted.or_else(|| complete.result.map(json_bytes)),
-        then,
+        follow_ups,
     };
     if let Some(modes) = modes {
         let with = CompleteWithConditions { complete, conditions };
@@ -236,7 +236,7 @@ pub fn complete(complete: wire::CompleteRequest, fresh_id: impl Fn() -> JobId) -
     } else if conditions.is_empty() {
         Command::Complete(complete)
     } else {
-        Command::CompleteWith(Box::new(CompleteWithConditions { complete, conditions }))
+        Command::CompleteWithConditions(Box::new(CompleteWithConditions { complete, conditions }))
     }
 }
 
@@ -248,7 +248,7 @@ pub fn fail(fail: wire::FailRequest) -> Fail {
         (_, None) => Retry::Backoff,
     };
     Fail {
-        holding: LeaseRef { job: fail.work_id, token: fail.token },
+        lease: LeaseRef { job: fail.work_id, token: fail.token },
         error: fail.error.map(Arc::from),
         retry,
     }
@@ -256,22 +256,22 @@ pub fn fail(fail: wire::FailRequest) -> Fail {
 
 /// The release that a request describes.
 pub fn release(request: wire::ReleaseRequest) -> ReleaseWithDetails {
-    let holding = LeaseRef { job: request.work_id, token: request.token };
+    let lease = LeaseRef { job: request.work_id, token: request.token };
     ReleaseWithDetails {
-        release: Release { holding, delay_ms: request.delay_ms.unwrap_or(0) },
+        release: Release { lease, delay_ms: request.delay_ms.unwrap_or(0) },
         reason: request.reason.map(Arc::from),
         is_unstarted: request.unstarted,
     }
 }
 
 /// The command for `pause_share_ms`. It must come before the failure or release, while the token still holds the job.
-pub fn pause_share(holding: &LeaseRef, pause_share_ms: Option<u64>) -> Option<Command> {
-    pause_share_ms.map(|ms| Command::PauseShare(PauseShare { holding: holding.clone(), ms }))
+pub fn pause_share(lease: &LeaseRef, pause_share_ms: Option<u64>) -> Option<Command> {
+    pause_share_ms.map(|ms| Command::PauseShare(PauseShare { lease: lease.clone(), ms }))
 }
 
 /// The same for `pause_queue_ms`.
-pub fn pause_queue(holding: &LeaseRef, pause_queue_ms: Option<u64>) -> Option<Command> {
-    pause_queue_ms.map(|ms| Command::PauseQueue(PauseShare { holding: holding.clone(), ms }))
+pub fn pause_queue(lease: &LeaseRef, pause_queue_ms: Option<u64>) -> Option<Command> {
+    pause_queue_ms.map(|ms| Command::PauseQueue(PauseShare { lease: lease.clone(), ms }))
 }
 
 pub(crate) fn set_queue(queue: QueueName, set: &wire::SetQueueRequest) -> Action {
@@ -283,7 +283,8 @@ pub(crate) fn set_queue(queue: QueueName, set: &wire::SetQueueRequest) -> Action
         },
         reserve_after_ms: set.reserve_after_ms,
     };
-    let places = placement.is_private.is_some() || placement.reserve_after_ms != Patch::Keep;
+    let sets_placement =
+        placement.is_private.is_some() || placement.reserve_after_ms != Patch::Keep;
     let shares = SetShareLimits {
         max_leased: set.share_max_leased,
         rate: set.share_rate,
@@ -323,7 +324,7 @@ pub(crate) fn set_queue(queue: QueueName, set: &wire::SetQueueRequest) -> Action
         Action::ConfigureQueueWithPeriod(configure(set), period_ms)
     } else if configures {
         Action::ConfigureQueue(configure(set))
-    } else if places {
+    } else if sets_placement {
         Action::PlaceQueue { set, placement }
     } else {
         Action::SetQueue(set)
@@ -337,7 +338,7 @@ pub(crate) fn retry_jobs(jobs: wire::RetriedJobs) -> RetryJobs {
 pub(crate) fn filter(list: wire::ListQuery) -> Filter {
     let wire::ListQuery { queue, states, work_type, tags, past, .. } = list;
     let receive = past.waiting_for.clone();
-    Filter { queue, states, work_type, tags, ..of_past(past) }.waiting_for(receive)
+    Filter { queue, states, work_type, tags, ..past_filter(past) }.waiting_for(receive)
 }
 
 /// The filter that selects the jobs of a bulk action.
@@ -345,10 +346,10 @@ pub(crate) fn filter_of(filter: wire::JobFilter) -> Filter {
     let wire::JobFilter { queue, states, work_type, tags, past } = filter;
     let tags = tags.into_iter().collect();
     let receive = past.waiting_for.clone();
-    Filter { queue, states, work_type, tags, ..of_past(past) }.waiting_for(receive)
+    Filter { queue, states, work_type, tags, ..past_filter(past) }.waiting_for(receive)
 }
 
-fn of_past(past: wire::Past) -> Filter {
+fn past_filter(past: wire::Past) -> Filter {
     Filter {
         worker: past.node_id,
         share: past.share,
@@ -395,11 +396,11 @@ pub(crate) fn set_schedule(
     next: Option<WallMs>,
 ) -> SetSchedule {
     let id = JobId::parse(schedule.as_str()).expect("a schedule's name is a job's, too");
-    let times = times(&set);
+    let recurrence = times(&set);
     let JobToAdd { job, conditions, .. } = JobToAdd::new(id, set.job);
     SetSchedule {
         schedule,
-        times,
+        recurrence,
         job,
         conditions,
         missed: match set.missed {

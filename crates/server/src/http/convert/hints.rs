@@ -24,7 +24,7 @@ pub(crate) struct UnmergedOptions {
 }
 
 impl JobHint {
-    pub(crate) fn of(job: &AddRequest) -> Self {
+    pub(crate) fn from_job(job: &AddRequest) -> Self {
         let options = job.unique.as_ref().map(|_| UnmergedOptions {
             share: job.share.clone(),
             group: job.group.clone(),
@@ -33,7 +33,9 @@ impl JobHint {
         });
         Self {
             text: job.hint.clone(),
-            options: options.filter(|it| *it != UnmergedOptions::default()).map(Box::new),
+            options: options
+                .filter(|unmerged_options| *unmerged_options != UnmergedOptions::default())
+                .map(Box::new),
         }
     }
 }
@@ -45,7 +47,10 @@ impl UnmergedOptions {
             ("`share`", self.share.is_some() && self.share != job.conditions.share),
             ("`group`", self.group.is_some() && self.group != job.group),
             ("`needs`", !self.needs.is_empty() && self.needs != job.conditions.needs),
-            ("`max_attempts`", self.max_attempts.is_some_and(|it| it != job.max_attempts)),
+            (
+                "`max_attempts`",
+                self.max_attempts.is_some_and(|max_attempts| max_attempts != job.max_attempts),
+            ),
         ];
         let others: Vec<_> =
             options.into_iter().filter_map(|(name, differs)| differs.then_some(name)).collect();

@@ -23,8 +23,8 @@ use crate::http::reply::{Failure, SingleOrBatch, accepted};
 
 pub(crate) use lost::error_of;
 
-fn is_duplicate(once: CallEffect) -> bool {
-    once == CallEffect::Duplicate
+fn is_duplicate(effect: CallEffect) -> bool {
+    effect == CallEffect::Duplicate
 }
 
 // The functions that take a [`CommandReply`] return `None` for results of other commands.
@@ -48,14 +48,14 @@ pub(crate) fn add_response(job: AddedJob, rev: Rev) -> AddResponse {
         work_type: job.work_type,
         priority: job.priority,
         state: job.state,
-        duplicate: is_duplicate(job.once),
+        duplicate: is_duplicate(job.effect),
         hint: None,
         rev,
     }
 }
 
 pub(crate) fn added_item(job: AddedJob) -> AddedItem {
-    AddedItem { work_id: job.id, duplicate: is_duplicate(job.once), hint: None }
+    AddedItem { work_id: job.id, duplicate: is_duplicate(job.effect), hint: None }
 }
 
 /// The jobs of a claim; empty when nothing was ready.
@@ -96,7 +96,7 @@ fn granted(grant: Grant) -> GrantedWork {
 
 pub(crate) fn payload(payload: &Payload) -> Box<RawValue> {
     // The code that reads a job from the state also fills in its payload.
-    json(payload.bytes.here().unwrap_or(&Bytes::new()))
+    json(payload.bytes.inline_bytes().unwrap_or(&Bytes::new()))
 }
 
 /// Returns stored bytes as JSON, unchanged except for half characters ([`readable`]). Bytes that aren't JSON,
@@ -122,13 +122,17 @@ pub(crate) fn settled(job: JobId, outcome: Outcome) -> Result<SettleResponse, Fa
 
 /// The response to `start`, `complete`, `fail`, `release` and `cancel`.
 fn settle_response(work_id: JobId, response: CommandReply, rev: Rev) -> Option<SettleResponse> {
-    let (status, once, run_at, then) = match response {
-        CommandReply::Started(once) => (Done::Started, once, None, Vec::new()),
-        CommandReply::Completed { once, then } => (Done::Completed, once, None, then),
-        CommandReply::Retrying { once, run_at } => (Done::Retrying, once, Some(run_at), Vec::new()),
-        CommandReply::Failed(once) => (Done::Failed, once, None, Vec::new()),
-        CommandReply::Released(once) => (Done::Released, once, None, Vec::new()),
-        CommandReply::Cancelled(once) => (Done::Cancelled, once, None, Vec::new()),
+    let (status, effect, run_at, then) = match response {
+        CommandReply::Started(effect) => (Done::Started, effect, None, Vec::new()),
+        CommandReply::Completed { effect, follow_ups } => {
+            (Done::Completed, effect, None, follow_ups)
+        }
+        CommandReply::Retrying { effect, run_at } => {
+            (Done::Retrying, effect, Some(run_at), Vec::new())
+        }
+        CommandReply::Failed(effect) => (Done::Failed, effect, None, Vec::new()),
+        CommandReply::Released(effect) => (Done::Released, effect, None, Vec::new()),
+        CommandReply::Cancelled(effect) => (Done::Cancelled, effect, None, Vec::new()),
         _ => return None,
     };
     let (run_at_ms, then) = (run_at.map(|at| at.0), then.into_iter().map(added_item).collect());
@@ -138,18 +142,18 @@ fn settle_response(work_id: JobId, response: CommandReply, rev: Rev) -> Option<S
         run_at_ms,
         last_attempt: false,
         then,
-        duplicate: is_duplicate(once),
+        duplicate: is_duplicate(effect),
         rev,
     })
 }
 
 pub(crate) fn heartbeat(response: CommandReply, rev: Rev) -> Option<HeartbeatResponse> {
     let CommandReply::Heartbeat { items, drain } = response else { return None };
-    let items = items.into_iter().map(beaten).collect();
+    let items = items.into_iter().map(heartbeat_result).collect();
     Some(HeartbeatResponse { items, drain, lost: None, rev })
 }
 
-pub(crate) fn beaten(beaten: state::HeartbeatResult) -> wire::HeartbeatResult {
+pub(crate) fn heartbeat_result(beaten: state::HeartbeatResult) -> wire::HeartbeatResult {
     let (status, lease_expires_in_ms) = match beaten.status {
         HeartbeatItemStatus::Extended { lease_expires_in_ms } => {
             (wire::HeartbeatStatus::Extended, Some(lease_expires_in_ms))
@@ -180,28 +184,28 @@ pub(crate) struct OperationResult {
 /// The result of an operation on a queue, a schedule, a worker or jobs.
 pub(crate) fn operated(response: CommandReply) -> Option<OperationResult> {
     let rest = OperationResult::default();
-    let (once, operated) = match response {
-        CommandReply::QueueDeleted(once)
-        | CommandReply::DrainSet(once)
-        | CommandReply::DeadLettersBound(once)
-        | CommandReply::RetentionSet(once)
-        | CommandReply::JobChanged(once)
-        | CommandReply::AccessChanged(once)
-        | CommandReply::Audited(once) => (once, rest),
-        CommandReply::QueueSet { once, is_new } => (once, OperationResult { is_new, ..rest }),
-        CommandReply::Purged { once, count } | CommandReply::Discarded { once, count } => {
-            (once, OperationResult { count: Some(count), ..rest })
+    let (effect, operated) = match response {
+        CommandReply::QueueDeleted(effect)
+        | CommandReply::DrainSet(effect)
+        | CommandReply::DeadLetterLimitsSet(effect)
+        | CommandReply::RetentionSet(effect)
+        | CommandReply::JobChanged(effect)
+        | CommandReply::AccessChanged(effect)
+        | CommandReply::Audited(effect) => (effect, rest),
+        CommandReply::QueueSet { effect, is_new } => (effect, OperationResult { is_new, ..rest }),
+        CommandReply::Purged { effect, count } | CommandReply::Discarded { effect, count } => {
+            (effect, OperationResult { count: Some(count), ..rest })
         }
-        CommandReply::Retried { once, jobs } => (once, OperationResult { jobs, ..rest }),
-        CommandReply::OnSchedule { once, is_new, jobs } => {
-            (once, OperationResult { is_new, jobs, ..rest })
+        CommandReply::Retried { effect, jobs } => (effect, OperationResult { jobs, ..rest }),
+        CommandReply::ScheduleChanged { effect, is_new, jobs } => {
+            (effect, OperationResult { is_new, jobs, ..rest })
         }
-        CommandReply::OnJobs { once, count, next, stopped } => {
-            (once, OperationResult { count: Some(count), next, stopped, ..rest })
+        CommandReply::BulkApplied { effect, count, next, stopped } => {
+            (effect, OperationResult { count: Some(count), next, stopped, ..rest })
         }
         _ => return None,
     };
-    Some(OperationResult { duplicate: is_duplicate(once), ..operated })
+    Some(OperationResult { duplicate: is_duplicate(effect), ..operated })
 }
 
 #[cfg(test)]
@@ -220,7 +224,8 @@ mod tests {
     #[test]
     fn a_duplicate_completion_says_so_beside_the_jobs_of_then() {
         let job = JobId::parse("j").unwrap();
-        let response = CommandReply::Completed { once: CallEffect::Duplicate, then: Vec::new() };
+        let response =
+            CommandReply::Completed { effect: CallEffect::Duplicate, follow_ups: Vec::new() };
         let json = serde_json::to_string(&settle_response(job, response, Rev(9)).unwrap()).unwrap();
         assert_eq!(json, r#"{"status":"completed","work_id":"j","duplicate":true,"rev":9}"#);
     }

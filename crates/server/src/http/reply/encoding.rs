@@ -22,7 +22,7 @@ pub(crate) enum ContentEncoding {
 
 impl ContentEncoding {
     /// The encoding that the headers name; `None` for an uncompressed body.
-    pub(crate) fn of(headers: &HeaderMap) -> Result<Option<Self>, ApiError> {
+    pub(crate) fn from_headers(headers: &HeaderMap) -> Result<Option<Self>, ApiError> {
         if !headers.contains_key(CONTENT_ENCODING) {
             return Ok(None);
         }
@@ -117,9 +117,9 @@ mod tests {
         let of = |value: &'static str| {
             let mut headers = HeaderMap::new();
             headers.insert(CONTENT_ENCODING, HeaderValue::from_static(value));
-            ContentEncoding::of(&headers)
+            ContentEncoding::from_headers(&headers)
         };
-        assert_eq!(ContentEncoding::of(&HeaderMap::new()).unwrap(), None);
+        assert_eq!(ContentEncoding::from_headers(&HeaderMap::new()).unwrap(), None);
         for (value, encoding) in [
             ("gzip", Some(ContentEncoding::Gzip)),
             ("X-GZip", Some(ContentEncoding::Gzip)),

@@ -190,7 +190,7 @@ impl ConnectionContext {
         let mut connections = Connections::new(limits);
         // Its own task, because it measures the scheduler's rounds. It ends when this is dropped.
         let mut turns = JoinSet::new();
-        turns.spawn(give_turns(Arc::clone(&self.dispatcher.server)));
+        turns.spawn(run_turn_scheduler(Arc::clone(&self.dispatcher.server)));
         tokio::pin!(shutdown);
         loop {
             tokio::select! {
@@ -367,10 +367,10 @@ async fn watch_connection(activity: &Activity, handle: &Handle, from: IpAddr) {
     }
 }
 
-async fn give_turns(server: Arc<ServerState>) {
+async fn run_turn_scheduler(server: Arc<ServerState>) {
     let on_long_wait = || {
-        server.handle.note_busy();
-        server.overload.note_long_wait();
+        server.handle.record_busy();
+        server.overload.record_long_wait();
     };
     server.turns.run(on_long_wait).await;
 }
@@ -457,7 +457,7 @@ async fn admit(
         *waiting = Some(accept(listener).await);
     }
     if slots.are_full() {
-        server.connection_limit.note_excess();
+        server.connection_limit.record_excess();
         // Without tokens, a caller gains nothing by identifying itself.
         if server.tls.is_some()
             || server.access.is_some()
@@ -504,7 +504,7 @@ mod tests {
         let activity = Activity::new(&limits, &SharedLimit::new(usize::MAX));
         let service = service_fn(|request: hyper::Request<Incoming>| {
             let in_flight = activity.begin(request.version());
-            in_flight.answered(crate::node::CallerId::ANONYMOUS, RESPONSE_BYTES).unwrap();
+            in_flight.on_response_ready(crate::node::CallerId::ANONYMOUS, RESPONSE_BYTES).unwrap();
             let body = Either::Left(FullBody::new(vec![b' '; RESPONSE_BYTES].into(), None));
             async { Ok::<_, Infallible>(TrackedBody::wrap(hyper::Response::new(body), in_flight)) }
         });
@@ -537,7 +537,7 @@ mod tests {
         let own_activity = Arc::clone(&activity);
         let service = service_fn(move |request: hyper::Request<Incoming>| {
             let in_flight = own_activity.begin(request.version());
-            in_flight.answered(crate::node::CallerId::ANONYMOUS, 0).unwrap();
+            in_flight.on_response_ready(crate::node::CallerId::ANONYMOUS, 0).unwrap();
             // A mapped body has no known length.
             let body =
                 FullBody::new(vec![b' '; STREAM_BYTES].into(), None).map_frame(|frame| frame);

@@ -56,7 +56,7 @@ impl AuditGuard {
                 .map(Into::into),
             from: from.to_canonical().to_string().into(),
             forwarded_for: forwarded_for(headers).map(Into::into),
-            call: audit_text::shown(&format!("{} {path}", request.method())).into(),
+            call: audit_text::escape(&format!("{} {path}", request.method())).into(),
             details: None,
             status: None,
             code: None,
@@ -74,7 +74,7 @@ impl AuditGuard {
     }
 
     /// Notes who makes the call.
-    pub(super) fn by(mut self, caller: &Caller) -> Self {
+    pub(super) fn set_caller(mut self, caller: &Caller) -> Self {
         self.is_of_operator = caller.has_token_to_manage();
         self
     }
@@ -104,7 +104,8 @@ impl Drop for AuditGuard {
             AuditPolicy::All(_) => !record.call.starts_with(OF_RUN),
             AuditPolicy::Changes(_) => self.details.is_change.load(Ordering::Relaxed),
             AuditPolicy::OfJobs(_) => {
-                self.is_of_operator || details.as_ref().is_some_and(|it| it.contains("\"queue\":"))
+                self.is_of_operator
+                    || details.as_ref().is_some_and(|details| details.contains("\"queue\":"))
             }
         };
         if is_audited || record.is_refusal() {
@@ -119,5 +120,5 @@ impl Drop for AuditGuard {
 fn forwarded_for(headers: &HeaderMap) -> Option<String> {
     let names = ["x-forwarded-for", "forwarded", "x-real-ip"].map(HeaderName::from_static);
     let given = names.iter().find_map(|name| headers.get(name))?;
-    Some(audit_text::shown(&String::from_utf8_lossy(given.as_bytes())))
+    Some(audit_text::escape(&String::from_utf8_lossy(given.as_bytes())))
 }

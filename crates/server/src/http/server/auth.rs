@@ -26,24 +26,24 @@ use crate::{
 pub(super) async fn check(
     server: &ServerState,
     peer: ConnectionAddresses,
-    route @ Route { path, scopes: wanted, .. }: &Route,
+    route @ Route { path, scopes: required, .. }: &Route,
     headers: &HeaderMap,
     signer: Option<Arc<TokenRecord>>,
     last_token: &LastToken,
 ) -> Result<Caller, Failure> {
     let given = headers.get(AUTHORIZATION).and_then(|given| given.to_str().ok());
     let is_exposed = !peer.is_encrypted && given.and_then(pin_in).is_some();
-    if let Some(token) = given.filter(|_| is_exposed).and_then(AccessToken::of_cluster)
+    if let Some(token) = given.filter(|_| is_exposed).and_then(AccessToken::from_cluster)
         && let Some(token) = server.handle.access().token_of(&hash(&token))
     {
-        server.token_use.note_exposure(&server.handle, token);
+        server.token_use.record_exposure(&server.handle, token);
     }
-    if wanted.is_empty() {
+    if required.is_empty() {
         return Ok(Caller::unnamed(peer, AllowedAdminOrigin::Machine));
     }
     let is_closed = server.is_closed_to(peer);
     if is_closed && !peer.is_encrypted {
-        return Err(in_clear(headers, is_exposed).into());
+        return Err(plaintext_refusal(headers, is_exposed).into());
     }
     if let Some(token) = signer {
         return with_token(server, peer, route, token).await;
@@ -51,18 +51,18 @@ pub(super) async fn check(
     let file = server.access.as_ref();
     if let Some(scope) = file.zip(given).and_then(|(file, given)| file.scope_of(given)) {
         let caller = Caller::with_file_scope(peer, scope);
-        return caller.must_have(wanted).map(|()| caller).map_err(Into::into);
+        return caller.require_scope(required).map(|()| caller).map_err(Into::into);
     }
     if let Some(secret) = given.and_then(|given| last_token.secret_in(given)) {
         if is_exposed {
-            return Err(in_clear(headers, is_exposed).into());
+            return Err(plaintext_refusal(headers, is_exposed).into());
         }
         if server.tls.as_ref().is_some_and(|tls| tls.is_operator(&secret)) {
             return Ok(Caller::unnamed(peer, AllowedAdminOrigin::Everywhere));
         }
         let token = token_in_cluster(server, |access| last_token.token_of(access, &secret)).await?;
         if let Some(tls) = &server.tls {
-            tls.note_pin(&token.name, || given.and_then(pin_in));
+            tls.record_pin(&token.name, || given.and_then(pin_in));
         }
         return with_token(server, peer, route, token).await;
     }
@@ -88,9 +88,9 @@ async fn with_token(
             return Err(unknown().into());
         }
     }
-    server.token_use.note_use(&server.handle, &token);
+    server.token_use.record_use(&server.handle, &token);
     let caller = Caller::with_token(peer, token);
-    caller.must_have(route.scopes)?;
+    caller.require_scope(route.scopes)?;
     let sees_all = caller.permission().is_none_or(Permission::has_all_queues);
     if !sees_all && !route.allows_restricted_tokens() {
         return Err(all_queues_needed().into());
@@ -131,7 +131,7 @@ pub(super) fn name_in_audit(server: &ServerState, headers: &HeaderMap) -> Option
     if let Some(scope) = server.access.as_ref().and_then(|file| file.scope_of(given)) {
         return Some(format!("file:{}", scope.as_str()));
     }
-    let secret = hash(&AccessToken::of_cluster(given)?);
+    let secret = hash(&AccessToken::from_cluster(given)?);
     if server.tls.as_ref().is_some_and(|tls| tls.is_operator(&secret)) {
         return Some("operator".to_owned());
     }
@@ -139,7 +139,7 @@ pub(super) fn name_in_audit(server: &ServerState, headers: &HeaderMap) -> Option
 }
 
 /// The refusal of a request without TLS.
-pub(super) fn in_clear(headers: &HeaderMap, is_exposed: bool) -> ApiError {
+pub(super) fn plaintext_refusal(headers: &HeaderMap, is_exposed: bool) -> ApiError {
     match (is_passed_on(headers), is_exposed) {
         (true, _) => unencrypted_by_proxy(is_exposed),
         (false, true) => exposed(),

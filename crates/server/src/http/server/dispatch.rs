@@ -115,14 +115,14 @@ impl Dispatcher {
         let id = request_id(request.headers(), &self.server.handle);
         let (from, peer) = (connection.peer.from, caller(connection.peer, request.headers()));
         let sqs_route = self.sqs_router.find(&method, request.headers());
-        let sdk_attempt = sqs_route.and_then(|_| SdkAttempt::of(request.headers()));
+        let sdk_attempt = sqs_route.and_then(|_| SdkAttempt::from_headers(request.headers()));
         let refuse = |failure: Failure| {
             Box::new(if sqs_route.is_some() { sqs::refusal(failure) } else { failure.into() })
         };
         let mut signed_by = None;
         let found = async {
             admitted(&request, &self.server, is_last && !is_probe)
-                .map_err(|it| refuse(it.into()))?;
+                .map_err(|error| refuse(error.into()))?;
             if sqs_route.is_some_and(|route| !route.scopes.is_empty()) {
                 // Boxed, so that other calls don't carry its state.
                 signed_by =
@@ -157,7 +157,7 @@ impl Dispatcher {
             Ok((RouteMatch { route, parameter }, caller)) => {
                 let (server, activity) = (Arc::clone(&self.server), Arc::clone(activity));
                 let trace = route.audited.map(|audited| {
-                    AuditGuard::begin(&server, &request, origin, audited).by(&caller)
+                    AuditGuard::begin(&server, &request, origin, audited).set_caller(&caller)
                 });
                 let details = trace.as_ref().map(AuditGuard::details);
                 let arrival =
@@ -186,17 +186,23 @@ impl Dispatcher {
             response = reply::without_body(response);
         }
         let caller_id = own_caller.as_ref().map_or(CallerId::UNVERIFIED, Caller::id);
-        if let Err(over_capacity) = in_flight.answered(caller_id, whole_bytes(&response))
+        if let Err(over_capacity) = in_flight.on_response_ready(caller_id, whole_bytes(&response))
             && let Some(error) = replacement(&method, path, &response, over_capacity)
         {
             response = *refuse(error.into());
-            _ = in_flight.answered(caller_id, whole_bytes(&response));
+            _ = in_flight.on_response_ready(caller_id, whole_bytes(&response));
         }
         if let Some(caller) = &own_caller {
             self.server.rate_limits.add_bytes(caller, path, whole_bytes(&response) as u64);
         }
         let successes = route.filter(|route| route.method == method).map(|route| &route.successes);
-        self.server.http_metrics.answered(&method, path, successes, &response, came_at.elapsed());
+        self.server.http_metrics.record_response(
+            &method,
+            path,
+            successes,
+            &response,
+            came_at.elapsed(),
+        );
         self.announce_close(&mut response, version, is_last);
         if sqs_route.is_some() {
             stamp_sqs(&mut response, id.clone(), sdk_attempt);
@@ -247,7 +253,7 @@ impl Dispatcher {
                 |given: &HeaderValue| !given.as_bytes().starts_with(tls::AWS_SCHEME.as_bytes());
             let has_token =
                 caller.name().is_some() || headers.get(AUTHORIZATION).is_some_and(is_token);
-            server.handle.note_caller(peer.from, has_token, peer.is_encrypted);
+            server.handle.record_caller(peer.from, has_token, peer.is_encrypted);
         }
         Ok(caller)
     }
@@ -287,7 +293,9 @@ fn stamp_sqs(response: &mut Response, request_id: HeaderValue, attempt: Option<S
 /// Whether a call revokes its own token. It must get its response, although the token's other calls are cut.
 fn revokes_itself(found: &RouteMatch<'_>, caller: &Caller) -> bool {
     let is_own = |named: &String| {
-        caller.name().is_some_and(|own| percent_decoded(named).is_some_and(|it| it == own.as_str()))
+        caller
+            .name()
+            .is_some_and(|own| percent_decoded(named).is_some_and(|text| text == own.as_str()))
     };
     found.route.path == "/tokens/{name}" && found.parameter.as_ref().is_some_and(is_own)
 }
@@ -351,7 +359,7 @@ fn check_host(host: Option<&str>, bound: SocketAddr, names: &[String]) -> Result
     let Some(host) = host.filter(|_| bound.ip().is_loopback()) else { return Ok(()) };
     let name = without_port(host);
     let is_ours =
-        ["127.0.0.1", "localhost", "[::1]"].iter().any(|it| it.eq_ignore_ascii_case(name))
+        ["127.0.0.1", "localhost", "[::1]"].iter().any(|text| text.eq_ignore_ascii_case(name))
             || name.trim_matches(['[', ']']).parse() == Ok(bound.ip())
             || is_among(names, name);
     if is_ours {

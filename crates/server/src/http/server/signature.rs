@@ -14,7 +14,7 @@ use state::{AccessControl, TokenRecord};
 use tls::{AwsAuthorizationHeader, AwsKeyId, AwsRequest};
 use wire::{ApiError, Code};
 
-use super::auth::{in_clear, token_in_cluster};
+use super::auth::{plaintext_refusal, token_in_cluster};
 use crate::http::{
     call::RequestBody,
     connection::{ConnectionAddresses, host},
@@ -36,24 +36,26 @@ pub(super) async fn signer(
 ) -> Result<Option<Arc<TokenRecord>>, Failure> {
     let header = request.headers().get(AUTHORIZATION).cloned();
     let signature = header.as_ref().and_then(text).and_then(AwsAuthorizationHeader::parse);
-    let Some((signature, id)) = signature.and_then(|it| Some((it, AwsKeyId::parse(it.key_id)?)))
+    let Some((signature, id)) =
+        signature.and_then(|header| Some((header, AwsKeyId::parse(header.key_id)?)))
     else {
         return Ok(None);
     };
     if server.is_closed_to(peer) && !peer.is_encrypted {
-        return Err(in_clear(request.headers(), false).into());
+        return Err(plaintext_refusal(request.headers(), false).into());
     }
     let Some(tls) = &server.tls else {
         let error =
             "This server has no AWS access keys, because it was started without a cluster key.";
         return Err(ApiError::new(Code::Unauthorized, error).into());
     };
-    let has_id =
-        |access: &AccessControl| access.token_where(|hash| AwsKeyId::of(&hash.0) == id).cloned();
+    let has_id = |access: &AccessControl| {
+        access.token_where(|hash| AwsKeyId::from_token_hash(&hash.0) == id).cloned()
+    };
     let token = token_in_cluster(server, has_id).await?;
     let names = || signature.headers();
     if names().count() > HEADERS_MAX
-        || !["host", X_AMZ_TARGET.as_str()].iter().all(|it| names().any(|name| name == *it))
+        || !["host", X_AMZ_TARGET.as_str()].iter().all(|text| names().any(|name| name == *text))
     {
         return Err(mismatch(&format!(
             "The signature must cover `Host` and `X-Amz-Target`, and at most {HEADERS_MAX} headers."

@@ -135,9 +135,9 @@ impl Slots {
     /// Takes a free slot, from the reserve if no regular slot is free.
     pub(super) fn try_take(&self) -> Option<Slot> {
         if let Ok(permit) = Arc::clone(&self.regular).try_acquire_owned() {
-            return Some(self.of_regular(permit));
+            return Some(self.regular_slot(permit));
         }
-        Arc::clone(&self.reserve).try_acquire_owned().ok().map(|permit| self.of_reserve(permit))
+        Arc::clone(&self.reserve).try_acquire_owned().ok().map(|permit| self.reserved_slot(permit))
     }
 
     /// Takes a slot, and frees one in the reserve if necessary. If the future is dropped, call this again.
@@ -149,10 +149,10 @@ impl Slots {
             tokio::select! {
                 biased;
                 permit = Arc::clone(&self.regular).acquire_owned() => {
-                    self.of_regular(permit.expect("it is never closed"))
+                    self.regular_slot(permit.expect("it is never closed"))
                 }
                 permit = Arc::clone(&self.reserve).acquire_owned() => {
-                    self.of_reserve(permit.expect("it is never closed"))
+                    self.reserved_slot(permit.expect("it is never closed"))
                 }
             }
         };
@@ -174,7 +174,7 @@ impl Slots {
         evicted.await;
     }
 
-    fn of_regular(&self, permit: OwnedSemaphorePermit) -> Slot {
+    fn regular_slot(&self, permit: OwnedSemaphorePermit) -> Slot {
         let regular = RegularConnection {
             by_caller: Arc::clone(&self.by_caller),
             counted: Mutex::default(),
@@ -183,7 +183,7 @@ impl Slots {
         Slot { _permit: permit, kind: Arc::new(SlotKind::Regular(regular)) }
     }
 
-    fn of_reserve(&self, permit: OwnedSemaphorePermit) -> Slot {
+    fn reserved_slot(&self, permit: OwnedSemaphorePermit) -> Slot {
         let reserved = ReservedConnection {
             opened_at: Instant::now(),
             is_crowded: self.is_crowded.subscribe(),

@@ -78,7 +78,7 @@ impl ClientSocket {
             if hello[0] != HANDSHAKE {
                 return Ok(Self::Clear(socket));
             }
-            hello[..bytes].windows(OWN_NAME.len()).any(|it| it == OWN_NAME)
+            hello[..bytes].windows(OWN_NAME.len()).any(|bytes| bytes == OWN_NAME)
         };
         server.turns.handshake(from, is_own_client).await;
         if socket.ready(Interest::READABLE).await?.is_read_closed() {
@@ -87,7 +87,7 @@ impl ClientSocket {
         // Boxed, so that a connection doesn't keep its size.
         let handshake = Box::pin(TlsAcceptor::from(tls.config()).accept(socket));
         let socket = if is_own_client {
-            server.overload.watch(handshake, || server.handle.note_busy()).await?
+            server.overload.watch(handshake, || server.handle.record_busy()).await?
         } else {
             handshake.await?
         };

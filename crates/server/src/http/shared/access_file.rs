@@ -84,8 +84,8 @@ mod tests {
             ("0123456789abcdef", "line 1: must begin with"),
             ("read short", "line 1: an access token must have 16 to 256"),
         ] {
-            let said = FileTokens::parse(text).unwrap_err();
-            assert!(said.starts_with(error) && !said.contains("0123"), "{said}");
+            let message = FileTokens::parse(text).unwrap_err();
+            assert!(message.starts_with(error) && !message.contains("0123"), "{message}");
         }
     }
 }

@@ -65,8 +65,8 @@ impl BodyMemoryBudget {
     async fn evict_for(&self, caller: CallerId, own: u64, size: usize) -> bool {
         let held = self.bytes.by_caller();
         let mut holders: Vec<_> =
-            held.iter().filter(|it| Some(it.1) >= held.get(&caller)).collect();
-        holders.sort_unstable_by_key(|it| it.1);
+            held.iter().filter(|entry| Some(entry.1) >= held.get(&caller)).collect();
+        holders.sort_unstable_by_key(|entry| entry.1);
         let now = Instant::now();
         let evicted = self.unfinished.evict(|bodies| {
             holders.iter().rev().find_map(|(holder, _)| {
@@ -75,7 +75,7 @@ impl BodyMemoryBudget {
                     .filter(|(number, body)| **number != own && body.holds.0 == **holder);
                 bodies
                     .find(|(_, body)| body.since + SLOW_AFTER <= now || body.holds.1 >= 2 * size)
-                    .map(|it| *it.0)
+                    .map(|entry| *entry.0)
             })
         });
         evicted.await

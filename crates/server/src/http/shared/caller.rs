@@ -17,7 +17,7 @@ const OPERATOR: CallerId = CallerId(2);
 #[derive(Debug, Clone)]
 pub(crate) struct Caller {
     pub(crate) peer: ConnectionAddresses,
-    pub(crate) reach: AllowedAdminOrigin,
+    pub(crate) admin_origin: AllowedAdminOrigin,
     /// The caller's token, if the cluster keeps it.
     token: Option<Arc<TokenRecord>>,
     /// The credentials that must stay valid until the request completes. `None`: nothing that can change.
@@ -37,8 +37,8 @@ pub(crate) enum AllowedAdminOrigin {
 
 impl Caller {
     /// A caller without a token of the cluster.
-    pub(crate) fn unnamed(peer: ConnectionAddresses, reach: AllowedAdminOrigin) -> Self {
-        Self { peer, reach, token: None, credentials: None, file_scope: None }
+    pub(crate) fn unnamed(peer: ConnectionAddresses, admin_origin: AllowedAdminOrigin) -> Self {
+        Self { peer, admin_origin, token: None, credentials: None, file_scope: None }
     }
 
     /// A caller with a token of the access file.
@@ -59,7 +59,7 @@ impl Caller {
         let is_admin = token.permission.scopes.contains(&Scope::Admin);
         Self {
             peer,
-            reach: if is_admin {
+            admin_origin: if is_admin {
                 AllowedAdminOrigin::Everywhere
             } else {
                 AllowedAdminOrigin::Machine
@@ -80,7 +80,7 @@ impl Caller {
                 *hash.first_chunk().expect("8 bytes are fewer than 32"),
             )),
             (None, Some(scope)) => CallerId(OPERATOR.0 + 1 + scope as u64),
-            _ if self.reach == AllowedAdminOrigin::Everywhere => OPERATOR,
+            _ if self.admin_origin == AllowedAdminOrigin::Everywhere => OPERATOR,
             _ if self.credentials.is_some() => CallerId::ANONYMOUS,
             _ => CallerId::UNVERIFIED,
         }
@@ -102,10 +102,10 @@ impl Caller {
     }
 
     /// Fails if the caller's token doesn't allow calls that require one of these scopes.
-    pub(crate) fn must_have(&self, wanted: &[Scope]) -> Result<(), ApiError> {
+    pub(crate) fn require_scope(&self, required: &[Scope]) -> Result<(), ApiError> {
         match (self.permission(), self.file_scope) {
-            (Some(permission), _) => check_scopes(&permission.scopes, wanted),
-            (None, Some(scope)) => check_scopes(&[scope].into(), wanted),
+            (Some(permission), _) => check_scopes(&permission.scopes, required),
+            (None, Some(scope)) => check_scopes(&[scope].into(), required),
             (None, None) => Ok(()),
         }
     }
@@ -114,8 +114,8 @@ impl Caller {
     pub(crate) fn has_token_to_manage(&self) -> bool {
         let has_token = self.token.is_some()
             || self.file_scope.is_some()
-            || self.reach == AllowedAdminOrigin::Everywhere;
-        has_token && self.must_have(&[Scope::Manage]).is_ok()
+            || self.admin_origin == AllowedAdminOrigin::Everywhere;
+        has_token && self.require_scope(&[Scope::Manage]).is_ok()
     }
 
     /// Whether the caller's token has the scope `backup` itself.
@@ -131,7 +131,8 @@ impl Caller {
                 token.permission.may_claim_all() && access.token_of(&token.secret).is_some()
             }
             None => {
-                self.reach == AllowedAdminOrigin::Everywhere || self.file_scope >= Some(Scope::Work)
+                self.admin_origin == AllowedAdminOrigin::Everywhere
+                    || self.file_scope >= Some(Scope::Work)
             }
         };
         self.peer.is_encrypted && may_claim_all
@@ -159,16 +160,16 @@ impl Caller {
 }
 
 /// Checks that a token with these scopes allows a call that requires one of `wanted`.
-fn check_scopes(held: &BTreeSet<Scope>, wanted: &[Scope]) -> Result<(), ApiError> {
-    let is_allowed = |wanted: &Scope| {
-        held.contains(wanted) || (*wanted == Scope::Read && held.contains(&Scope::Work))
+fn check_scopes(held: &BTreeSet<Scope>, required: &[Scope]) -> Result<(), ApiError> {
+    let is_allowed = |required: &Scope| {
+        held.contains(required) || (*required == Scope::Read && held.contains(&Scope::Work))
     };
-    if held.contains(&Scope::Admin) || wanted.iter().any(is_allowed) {
+    if held.contains(&Scope::Admin) || required.iter().any(is_allowed) {
         return Ok(());
     }
-    let (needed, yours) = (named(wanted, " or "), named(held, " and "));
+    let (needed, yours) = (named(required, " or "), named(held, " and "));
     let error = format!("This call requires an access token for {needed}; yours is for {yours}.");
-    Err(ApiError::new(Code::Forbidden, error).with("scope", wanted[0].as_str()))
+    Err(ApiError::new(Code::Forbidden, error).with("scope", required[0].as_str()))
 }
 
 fn named<'scopes>(scopes: impl IntoIterator<Item = &'scopes Scope>, between: &str) -> String {

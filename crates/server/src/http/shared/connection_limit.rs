@@ -36,7 +36,7 @@ impl ConnectionLimitMonitor {
     }
 
     /// Notes that a connection has arrived above the limit.
-    pub(crate) fn note_excess(&self) {
+    pub(crate) fn record_excess(&self) {
         let now = Instant::now();
         let mut overload = self.current();
         let began = overload.map_or(now, |overload| overload.began);
@@ -63,7 +63,7 @@ impl ConnectionLimitMonitor {
 
     /// The error for a request of a caller that has too many connections.
     pub(crate) fn refusal_of_caller(&self) -> ApiError {
-        self.note_excess();
+        self.record_excess();
         let error = format!(
             "Your access token has too many of this server's {} connections (`max_connections`). Reuse connections, or use \
              another server.",
@@ -110,10 +110,11 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_problem_lasts_until_a_minute_has_passed_without_an_excess_connection() {
         let monitor = ConnectionLimitMonitor::new(20);
-        let since = |now| monitor.problem(|| "n1".to_owned(), WallMs(now)).map(|it| it.since);
+        let since =
+            |now| monitor.problem(|| "n1".to_owned(), WallMs(now)).map(|problem| problem.since);
         assert_eq!(since(0), None);
         for now in [59_000, 118_000] {
-            monitor.note_excess();
+            monitor.record_excess();
             advance(Duration::from_secs(59)).await;
             assert_eq!(since(now), Some(Some(WallMs(0))));
         }

@@ -88,7 +88,7 @@ impl HttpMetrics {
     }
 
     /// Counts a completed request under the path of its route. No label contains text from a client.
-    pub(crate) fn answered(
+    pub(crate) fn record_response(
         &self,
         method: &Method,
         route: &'static str,

@@ -24,7 +24,7 @@ const CROWD_COUNTS_FOR: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub(crate) struct OverloadMonitor {
     long_waits: Episode,
-    crowds: Episode,
+    crowded_episode: Episode,
     /// Each slow handshake holds a clone.
     slow_handshakes: Arc<()>,
 }
@@ -35,8 +35,8 @@ struct Episode(Mutex<Option<(Instant, Instant)>>);
 
 impl OverloadMonitor {
     /// Notes that an add or a handshake waits long for its turn.
-    pub(crate) fn note_long_wait(&self) {
-        let (before, now) = self.long_waits.note();
+    pub(crate) fn record_long_wait(&self) {
+        let (before, now) = self.long_waits.extend();
         if before < PROBLEM_AFTER && now >= PROBLEM_AFTER {
             tracing::warn!("overloaded: adds and new connections wait for CPU time");
         }
@@ -55,7 +55,9 @@ impl OverloadMonitor {
         }
         let slow = Arc::clone(&self.slow_handshakes);
         let check = || {
-            if Arc::strong_count(&slow) > CROWD && self.crowds.note().1 < CROWD_COUNTS_FOR {
+            if Arc::strong_count(&slow) > CROWD
+                && self.crowded_episode.extend().1 < CROWD_COUNTS_FOR
+            {
                 on_crowd();
             }
         };
@@ -67,7 +69,8 @@ impl OverloadMonitor {
 
     /// The problem, if callers have waited long recently. `name` returns the server's name.
     pub(crate) fn problem(&self, name: impl FnOnce() -> String, now: WallMs) -> Option<Problem> {
-        let (began, _) = self.long_waits.current().filter(|it| it.1 - it.0 >= PROBLEM_AFTER)?;
+        let (began, _) =
+            self.long_waits.current().filter(|entry| entry.1 - entry.0 >= PROBLEM_AFTER)?;
         let (name, lasted_ms) =
             (name(), began.elapsed().as_millis().try_into().unwrap_or(u64::MAX));
         let problem = Problem::new(
@@ -88,7 +91,7 @@ impl OverloadMonitor {
 
 impl Episode {
     /// Extends the episode, or begins one. Returns its length before and after.
-    fn note(&self) -> (Duration, Duration) {
+    fn extend(&self) -> (Duration, Duration) {
         let (mut times, now) = (self.current(), Instant::now());
         let (began, last) = times.unwrap_or((now, now));
         *times = Some((began, now));
@@ -111,9 +114,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn only_repeated_long_waits_are_a_problem() {
         let monitor = OverloadMonitor::default();
-        let since = || monitor.problem(|| "n1".to_owned(), WallMs(5000)).and_then(|it| it.since);
+        let since =
+            || monitor.problem(|| "n1".to_owned(), WallMs(5000)).and_then(|problem| problem.since);
         for expected in [None, Some(WallMs(3000))] {
-            monitor.note_long_wait();
+            monitor.record_long_wait();
             sleep(PROBLEM_AFTER).await;
             assert_eq!(since(), expected);
         }

@@ -22,7 +22,7 @@ pub trait ProcessControl: fmt::Debug + Send + Sync {
     fn reload(&self) -> Result<ReloadResponse, ApiError>;
 
     /// The problems of the process's settings and files. Reads nothing. None by default.
-    fn troubles(&self) -> Vec<Problem> {
+    fn problems(&self) -> Vec<Problem> {
         Vec::new()
     }
 }

@@ -77,9 +77,9 @@ impl TokenRateLimiter {
     /// Counts a request with the bytes that it declares, or refuses it because the token's limit is used up. Heartbeats and the
     /// ends of jobs are only counted.
     pub(crate) fn take(&self, caller: &Caller, path: &str, bytes: u64) -> Result<(), ApiError> {
-        let Some(rates) = rates(caller).map(|it| it.of_route(path)) else { return Ok(()) };
+        let Some(rates) = rates(caller).map(|limits| limits.for_route(path)) else { return Ok(()) };
         self.with(rates, |usage, now| {
-            let (used, passes) = (usage.of_route(path), passes(path));
+            let (used, passes) = (usage.for_route(path), passes(path));
             if passes == Enforcement::WithinLimit && !used.wait(now).is_zero() {
                 return Err(used.refusal(rates, now));
             }
@@ -90,9 +90,9 @@ impl TokenRateLimiter {
 
     /// Counts further bytes of a request, or those of its response.
     pub(crate) fn add_bytes(&self, caller: &Caller, path: &str, bytes: u64) {
-        let Some(rates) = rates(caller).map(|it| it.of_route(path)) else { return };
+        let Some(rates) = rates(caller).map(|limits| limits.for_route(path)) else { return };
         self.with(rates, |usage, now| {
-            usage.of_route(path).add(rates.cost(0, bytes), passes(path), now);
+            usage.for_route(path).add(rates.cost(0, bytes), passes(path), now);
         });
     }
 
@@ -165,7 +165,7 @@ impl TokenRateLimiter {
 }
 
 impl TokenUsage {
-    fn of_route(&mut self, path: &str) -> &mut UsedUntil {
+    fn for_route(&mut self, path: &str) -> &mut UsedUntil {
         if path == LOGS_PATH { &mut self.logs } else { &mut self.all }
     }
 }
@@ -208,7 +208,7 @@ impl UsedUntil {
 }
 
 impl TokenRateLimits<'_> {
-    fn of_route(self, path: &str) -> Self {
+    fn for_route(self, path: &str) -> Self {
         let traffic = |rate: u64| rate.saturating_mul(LOGS_TRAFFIC_FACTOR).max(LOGS_TRAFFIC_MIN);
         if path == LOGS_PATH { Self { bytes: self.bytes.map(traffic), ..self } } else { self }
     }

@@ -43,12 +43,14 @@ impl FitnessReporter for ServerState {
         use ProblemCode::{CertificateUnusable, SettingsUnusable};
         // The clients of a stopped server move to the others.
         let at_limit = self.connection_limit.problem(String::new, WallMs(0));
-        let mut of_files = self.operator.iter().flat_map(|operator| operator.troubles());
+        let mut of_files = self.operator.iter().flat_map(|operator| operator.problems());
         let of_start =
-            of_files.find(|it| matches!(it.code, SettingsUnusable | CertificateUnusable));
+            of_files.find(|problem| matches!(problem.code, SettingsUnusable | CertificateUnusable));
         ServerFitness {
-            obstacle: at_limit.map(|it| format!("has the problem `{}`", it.code.as_str())),
-            start_error: of_start.map(|it| format!("it has the problem `{}`", it.code.as_str())),
+            obstacle: at_limit
+                .map(|problem| format!("has the problem `{}`", problem.code.as_str())),
+            start_error: of_start
+                .map(|problem| format!("it has the problem `{}`", problem.code.as_str())),
         }
     }
 }
@@ -64,8 +66,8 @@ impl ServerState {
 
     /// The node's overview, with the problems of its certificates, settings, connections and load.
     pub(crate) fn overview(&self) -> Overview {
-        let of_tls = self.tls.iter().flat_map(|tls| tls.troubles(&self.handle));
-        let of_files = self.operator.iter().flat_map(|operator| operator.troubles());
+        let of_tls = self.tls.iter().flat_map(|tls| tls.problems(&self.handle));
+        let of_files = self.operator.iter().flat_map(|operator| operator.problems());
         let now = WallMs(self.handle.wall_ms());
         let name = || self.handle.status().raft.me.label;
         let of_load = [self.connection_limit.problem(name, now), self.overload.problem(name, now)];

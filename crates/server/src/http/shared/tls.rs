@@ -29,7 +29,7 @@ pub struct Tls(Arc<RwLock<Certificates>>);
 struct Certificates {
     config: Arc<ServerConfig>,
     identity: ServerIdentity,
-    outside: Option<ExternalCertificate>,
+    external: Option<ExternalCertificate>,
     /// The certificates of the authorities, as PEM.
     authorities: String,
     /// The pin of the first authority, for new access tokens.
@@ -53,7 +53,7 @@ impl Tls {
         Self(Arc::new(RwLock::new(Certificates {
             config: Arc::new(identity.for_clients()),
             identity: identity.clone(),
-            outside: None,
+            external: None,
             since: Instant::now(),
             other_pins: Arc::default(),
             authorities: keys.iter().map(ClusterKey::authority_pem).collect(),
@@ -66,12 +66,12 @@ impl Tls {
     /// Uses the cluster keys of `other` for new connections.
     pub fn replace(&self, other: &Self) {
         let next = other.now().clone();
-        self.change(|now| *now = Certificates { outside: now.outside.take(), ..next });
+        self.change(|now| *now = Certificates { external: now.external.take(), ..next });
     }
 
     /// Serves this certificate to new connections that dial one of its names.
     pub fn set_outside(&self, certificate: ExternalCertificate) {
-        self.change(|now| now.outside = Some(certificate));
+        self.change(|now| now.external = Some(certificate));
     }
 
     /// Checks that some client could get this certificate from this server.
@@ -92,13 +92,13 @@ impl Tls {
 
     /// The end of the certificate from elsewhere, ms since the Unix epoch.
     pub(in crate::http) fn outside_expires_at_ms(&self) -> Option<u64> {
-        self.now().outside.as_ref().map(ExternalCertificate::expires_at_ms)
+        self.now().external.as_ref().map(ExternalCertificate::expires_at_ms)
     }
 
     fn change(&self, change: impl FnOnce(&mut Certificates)) {
         let mut now = self.0.write().unwrap_or_else(PoisonError::into_inner);
         change(&mut now);
-        if let Some(outside) = now.outside.clone() {
+        if let Some(outside) = now.external.clone() {
             now.config = Arc::new(now.identity.for_clients_with(outside));
         }
     }
@@ -122,7 +122,7 @@ impl Tls {
 
     /// The secret of a token's AWS access key.
     pub(in crate::http) fn aws_secret(&self, token: &SecretHash) -> String {
-        self.now().aws[0].1.of(&token.0)
+        self.now().aws[0].1.get(&token.0)
     }
 
     /// Whether a request is signed with the token's secret under one of the cluster keys. Notes the use of an old key.
@@ -133,15 +133,15 @@ impl Tls {
     ) -> bool {
         let pin = {
             let now = self.now();
-            let key = now.aws.iter().find(|(_, secrets)| is_by(&secrets.of(&token.secret.0)));
+            let key = now.aws.iter().find(|(_, secrets)| is_by(&secrets.get(&token.secret.0)));
             key.map(|(pin, _)| pin.clone())
         };
-        self.note_pin(&token.name, || pin.clone());
+        self.record_pin(&token.name, || pin.clone());
         pin.is_some()
     }
 
     /// Notes the pin with which a token came, while there are several cluster keys.
-    pub(in crate::http) fn note_pin(
+    pub(in crate::http) fn record_pin(
         &self,
         token: &TokenName,
         pin: impl FnOnce() -> Option<String>,
@@ -156,12 +156,17 @@ impl Tls {
     }
 
     /// The problems of the certificates: one that expires or isn't valid yet, and a change of the cluster key that isn't finished.
-    pub(in crate::http) fn troubles(&self, handle: &Handle) -> Vec<Problem> {
+    pub(in crate::http) fn problems(&self, handle: &Handle) -> Vec<Problem> {
         let now = self.now().clone();
         let (me, now_ms) = (|| handle.status().raft.me.label, handle.wall_ms());
-        let expiring = now.outside.as_ref().filter(|it| it.renew_at_ms() <= now_ms);
+        let expiring = now
+            .external
+            .as_ref()
+            .filter(|external_certificate| external_certificate.renew_at_ms() <= now_ms);
         let expiring = expiring.map(|certificate| expiry(&me(), certificate, now_ms));
-        let early = now.outside.as_ref().and_then(|it| it.begins_at_ms().checked_sub(now_ms + 1));
+        let early = now.external.as_ref().and_then(|external_certificate| {
+            external_certificate.begins_at_ms().checked_sub(now_ms + 1)
+        });
         expiring
             .into_iter()
             .chain(early.map(|early_ms| not_yet_valid(&me(), early_ms)))
@@ -187,11 +192,11 @@ impl Certificates {
         let named = uses
             .iter()
             .take(NAMED_MAX)
-            .map(|(ago, token)| format!("{token} ({} ago)", shown(*ago)));
+            .map(|(ago, token)| format!("{token} ({} ago)", format_time(*ago)));
         let finding = if uses.is_empty() {
             format!(
                 "In the {} since it read them, no token came with the pin of another key than the first",
-                shown(self.since.elapsed())
+                format_time(self.since.elapsed())
             )
         } else {
             format!(
@@ -200,7 +205,7 @@ impl Certificates {
             )
         };
         let text = format!("{me} has {} cluster keys. {finding}.", self.operators.len());
-        let mend = "Make the new key the first on all servers, and run `queue token repin` or `queue token aws` for each client. Remove the old key when no \
+        let remedy = "Make the new key the first on all servers, and run `queue token repin` or `queue token aws` for each client. Remove the old key when no \
                     server sees its pin any more.";
         let headline = "The change of the cluster key isn't finished";
         let since = WallMs(now_ms.saturating_sub(self.since.elapsed().as_secs() * 1000));
@@ -210,13 +215,13 @@ impl Certificates {
             me,
             headline,
             text,
-            mend.to_owned(),
+            remedy.to_owned(),
         )
         .dated(Some(since), None)
     }
 }
 
-fn shown(time: Duration) -> String {
+fn format_time(time: Duration) -> String {
     for_people(time.as_secs() * 1000)
 }
 
@@ -230,9 +235,9 @@ fn expiry(me: &str, certificate: &ExternalCertificate, now_ms: u64) -> Problem {
     let text = format!(
         "The certificate in `tls_cert_file` of {me} {end}. Browsers refuse an expired one."
     );
-    let mend = "Replace the files of `tls_cert_file` and `tls_key_file`; the server reads them within seconds. If the \
+    let remedy = "Replace the files of `tls_cert_file` and `tls_key_file`; the server reads them within seconds. If the \
                 certificate is new, check the clocks of the servers.";
-    Problem::new(ProblemCode::CertificateExpiring, severity, me, &headline, text, mend.to_owned())
+    Problem::new(ProblemCode::CertificateExpiring, severity, me, &headline, text, remedy.to_owned())
         .dated(Some(WallMs(certificate.renew_at_ms())), None)
 }
 
@@ -242,15 +247,15 @@ fn not_yet_valid(me: &str, early_ms: u64) -> Problem {
         "By the servers' clocks, the certificate in `tls_cert_file` of {me} is valid only in {}.",
         for_people(early_ms)
     );
-    let mend = "Check the clocks of the servers. If they are right, browsers refuse this certificate: use the previous one until then.";
+    let remedy = "Check the clocks of the servers. If they are right, browsers refuse this certificate: use the previous one until then.";
     let (code, headline) =
         (ProblemCode::CertificateUnusable, "The certificate for browsers isn't valid yet");
-    Problem::new(code, Severity::Warning, me, headline, text, mend.to_owned())
+    Problem::new(code, Severity::Warning, me, headline, text, remedy.to_owned())
 }
 
 fn operator(key: &ClusterKey) -> Option<SecretHash> {
     let token = AccessToken::parse(key.operator_token()).ok()?;
-    AccessToken::of_cluster(&token.credentials()).as_ref().map(hash)
+    AccessToken::from_cluster(&token.credentials()).as_ref().map(hash)
 }
 
 impl fmt::Debug for Tls {

@@ -24,14 +24,14 @@ type ReportKey = ([u8; 32], bool);
 
 impl TokenUseReporter {
     /// Notes an encrypted request with this token, or one with a token that isn't meant for TLS. Never waits.
-    pub(crate) fn note_use(&self, handle: &Handle, token: &TokenRecord) {
+    pub(crate) fn record_use(&self, handle: &Handle, token: &TokenRecord) {
         if is_outdated(token, handle.wall_ms()) {
             self.report(handle, token, false);
         }
     }
 
     /// Notes that this token came unencrypted, although it is meant for TLS. Never waits.
-    pub(crate) fn note_exposure(&self, handle: &Handle, token: &TokenRecord) {
+    pub(crate) fn record_exposure(&self, handle: &Handle, token: &TokenRecord) {
         if !token.is_exposed {
             self.report(handle, token, true);
         }
@@ -44,7 +44,7 @@ impl TokenUseReporter {
         }
         tokio::spawn(async move {
             let request_id = RequestId::parse(&handle.fresh_id()).expect("a fresh id is a name");
-            let action = Action::NoteTokenUse { secret, is_exposed };
+            let action = Action::RecordTokenUse { secret, is_exposed };
             drop(
                 handle.submit(vec![Command::Operate(Operation { request_id, action })], HOLD).await,
             );

@@ -108,7 +108,7 @@ impl Turns {
     }
 
     /// Notes that a worker has ended its job, and has found no other.
-    pub(crate) fn note_idle_worker(&self) {
+    pub(crate) fn record_idle_worker(&self) {
         let mut line = lock(&self.adds);
         line.extra = (line.extra + 1).min(EXTRA_FACTOR_MAX * line.per_round);
     }

@@ -75,7 +75,7 @@ impl Attribute {
 
 impl Attributes {
     /// The attributes in this field of a request, with the names that `is_known` accepts.
-    pub(super) fn of_request(
+    pub(super) fn from_request(
         message: &RawJsonFields,
         field: &str,
         is_known: fn(&str) -> bool,
@@ -93,7 +93,7 @@ impl Attributes {
             if !is_known(name) {
                 return Err(problem("has a name that SQS doesn't allow"));
             }
-            let parts = RawJsonFields::of(name, json)?;
+            let parts = RawJsonFields::new(name, json)?;
             let data_type = parts.text("DataType")?.unwrap_or_default();
             let value = parts.text(if data_type.starts_with("Binary") {
                 "BinaryValue"
@@ -109,7 +109,7 @@ impl Attributes {
     }
 
     /// The attributes in a job's tags that one of the patterns asks for. Skips tags that aren't valid attributes.
-    pub(super) fn of_tags(tags: BTreeMap<String, String>, patterns: &[String]) -> Self {
+    pub(super) fn from_tags(tags: BTreeMap<String, String>, patterns: &[String]) -> Self {
         let read = tags.into_iter().filter_map(|(tag, value)| {
             let (name, data_type) = tag.split_once(':').unwrap_or((&tag, "String"));
             let fits = |pattern: &String| {
@@ -128,7 +128,12 @@ impl Attributes {
 
     /// The bytes that count towards the size of a message.
     pub(super) fn size(&self) -> usize {
-        self.0.iter().map(|(name, it)| name.len() + it.data_type.len() + it.bytes().1.len()).sum()
+        self.0
+            .iter()
+            .map(|(name, attribute)| {
+                name.len() + attribute.data_type.len() + attribute.bytes().1.len()
+            })
+            .sum()
     }
 
     /// The MD5 that SDKs check; `None` without attributes.
@@ -185,7 +190,7 @@ pub(super) fn is_name(name: &str) -> bool {
             && part.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
     };
     let is_reserved = |(first, _): (&str, &str)| {
-        ["aws", "amazon"].iter().any(|it| first.eq_ignore_ascii_case(it))
+        ["aws", "amazon"].iter().any(|text| first.eq_ignore_ascii_case(text))
     };
     name.len() <= NAME_MAX
         && name.split('.').all(is_part)

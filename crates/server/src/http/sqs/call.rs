@@ -47,19 +47,23 @@ pub(super) struct SqsCall {
 }
 
 impl FromRequest for SqsCall {
-    async fn of(arrival: AdmittedRequest) -> Result<Self, Failure> {
+    async fn from_request(arrival: AdmittedRequest) -> Result<Self, Failure> {
         let headers = arrival.request.headers();
         let header = |name| {
-            headers.get(name).and_then(|value| value.to_str().ok()).filter(|it| !it.is_empty())
+            headers
+                .get(name)
+                .and_then(|value| value.to_str().ok())
+                .filter(|header| !header.is_empty())
         };
         let invocation = header("amz-sdk-invocation-id")
             .or_else(|| header("aws-sdk-invocation-id"))
             .map(str::to_owned);
-        let attempt = SdkAttempt::of(headers);
-        let trace =
-            header("x-amzn-trace-id").filter(|it| it.len() <= TRACE_BYTES_MAX).map(str::to_owned);
+        let attempt = SdkAttempt::from_headers(headers);
+        let trace = header("x-amzn-trace-id")
+            .filter(|header| header.len() <= TRACE_BYTES_MAX)
+            .map(str::to_owned);
         let is_encrypted = arrival.peer.is_encrypted
-            || header("x-forwarded-proto").is_some_and(|it| it.starts_with("https"));
+            || header("x-forwarded-proto").is_some_and(|header| header.starts_with("https"));
         let host = host(arrival.request.uri(), headers)?
             .map_or_else(|| arrival.server.bound.to_string(), str::to_owned);
         // A list has it in each of a thousand URLs.
@@ -70,7 +74,7 @@ impl FromRequest for SqsCall {
         let authorization = headers.get(AUTHORIZATION).cloned();
         let details = arrival.details.clone();
         Ok(Self {
-            call: Call::of(arrival).await?,
+            call: Call::from_request(arrival).await?,
             invocation,
             attempt,
             trace,
@@ -83,7 +87,7 @@ impl FromRequest for SqsCall {
 
 impl SqsCall {
     /// Marks this call as a change for the audit.
-    pub(super) fn note_change(&self) {
+    pub(super) fn record_change(&self) {
         self.details.iter().for_each(|details| details.is_change.store(true, Ordering::Relaxed));
     }
 
@@ -96,10 +100,10 @@ impl SqsCall {
         let signature = self
             .authorization
             .as_ref()
-            .and_then(|it| AwsAuthorizationHeader::parse(it.to_str().ok()?));
+            .and_then(|header| AwsAuthorizationHeader::parse(header.to_str().ok()?));
         format!(
             "arn:aws:sqs:{:.64}:{ACCOUNT}:{queue}",
-            signature.map_or("us-east-1", |it| it.region)
+            signature.map_or("us-east-1", |header| header.region)
         )
     }
 
@@ -122,7 +126,7 @@ impl SqsCall {
             .rsplit(['/', ':'])
             .next()
             .and_then(|name| QueueName::parse(name).ok());
-        if self.call.sees(name.as_ref()) {
+        if self.call.may_see_queue(name.as_ref()) {
             name.ok_or_else(|| no_queue(None))
         } else {
             Err(no_queue(name.as_ref()))

@@ -61,7 +61,7 @@ struct SqsError<'error> {
 }
 
 impl<'error> SqsError<'error> {
-    fn of(error: &'error ApiError) -> Self {
+    fn from_error(error: &'error ApiError) -> Self {
         let (status, name) = match error.code {
             // SDKs retry every 503. A retry after throttling uses a third as much of their retry budget.
             Code::QueueFull
@@ -96,7 +96,7 @@ impl<'error> SqsError<'error> {
 /// The response for any failure of an SQS call.
 pub(crate) fn refusal(failure: Failure) -> Response {
     let Failure { error, closes_connection, .. } = failure;
-    let SqsError { status, name, code } = SqsError::of(&error);
+    let SqsError { status, name, code } = SqsError::from_error(&error);
     let text = match (error.code, name) {
         (Code::Unauthorized, "InvalidClientTokenId") => {
             &format!("{} `queue token aws` prints the AWS access key of a token.", error.error)
@@ -123,7 +123,7 @@ pub(crate) fn refusal(failure: Failure) -> Response {
 }
 
 /// The failure of one entry of a batch.
-pub(super) fn of_entry(id: &str, failure: &Failure) -> Value {
-    let SqsError { status, code, .. } = SqsError::of(&failure.error);
+pub(super) fn entry_error(id: &str, failure: &Failure) -> Value {
+    let SqsError { status, code, .. } = SqsError::from_error(&failure.error);
     json!({"Id": id, "SenderFault": !status.is_server_error(), "Code": code, "Message": failure.error.error})
 }

@@ -72,12 +72,12 @@ impl<'de> Visitor<'de> for FieldsVisitor<'_> {
 }
 
 impl RawJsonFields {
-    pub(super) fn of_body(body: &Bytes) -> Result<Self, Failure> {
-        if body.is_empty() { Ok(Self::default()) } else { Self::of("The request", body) }
+    pub(super) fn from_body(body: &Bytes) -> Result<Self, Failure> {
+        if body.is_empty() { Ok(Self::default()) } else { Self::new("The request", body) }
     }
 
     /// Splits the JSON of an object or a list. An error calls it `name`.
-    pub(super) fn of(name: &str, json: &Bytes) -> Result<Self, Failure> {
+    pub(super) fn new(name: &str, json: &Bytes) -> Result<Self, Failure> {
         let mut source = serde_json::Deserializer::from_slice(json);
         let parts = source
             .deserialize_any(FieldsVisitor(json))
@@ -102,7 +102,7 @@ impl RawJsonFields {
 
     /// The fields of an object or the items of a list; none if it is absent.
     pub(super) fn parts(&self, name: &str) -> Result<Self, Failure> {
-        self.json(name).map_or_else(|| Ok(Self::default()), |json| Self::of(name, json))
+        self.json(name).map_or_else(|| Ok(Self::default()), |json| Self::new(name, json))
     }
 
     pub(super) fn text(&self, name: &str) -> Result<Option<String>, Failure> {
@@ -154,8 +154,10 @@ impl RawJsonFields {
             ));
         }
         let entries = self.parts("Entries")?;
-        let entries: Vec<Self> =
-            entries.iter().map(|(_, json)| Self::of("An entry", json)).collect::<Result<_, _>>()?;
+        let entries: Vec<Self> = entries
+            .iter()
+            .map(|(_, json)| Self::new("An entry", json))
+            .collect::<Result<_, _>>()?;
         let ids: Vec<String> = entries
             .iter()
             .map(|entry| Ok(entry.text("Id")?.unwrap_or_default()))
@@ -222,12 +224,12 @@ pub(super) fn batch_response<T: Serialize>(
     for (id, result) in ids.iter().zip(results) {
         match result {
             Ok(result) => successful.push(BatchEntry { id, result }),
-            Err(failure) => failed.push(errors::of_entry(id, &failure)),
+            Err(failure) => failed.push(errors::entry_error(id, &failure)),
         }
     }
     Reply::ok(&BatchResponse {
-        successful: Some(successful).filter(|it| !is_send || !it.is_empty()),
-        failed: Some(failed).filter(|it| !is_send || !it.is_empty()),
+        successful: Some(successful).filter(|batch_entries| !is_send || !batch_entries.is_empty()),
+        failed: Some(failed).filter(|values| !is_send || !values.is_empty()),
     })
 }
 

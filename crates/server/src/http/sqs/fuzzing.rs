@@ -25,16 +25,16 @@ pub fn sqs(bytes: &[u8]) {
     }
     let queue = QueueName::parse("q").expect("it is a name");
     for handle in [text.to_string(), data_encoding::BASE64URL_NOPAD.encode(bytes)] {
-        if let Some(holding) = handles::decode(&queue, &handle) {
-            assert_eq!(handles::decode(&queue, &handles::encode(&queue, &holding)), Some(holding));
+        if let Some(lease) = handles::decode(&queue, &handle) {
+            assert_eq!(handles::decode(&queue, &handles::encode(&queue, &lease)), Some(lease));
         }
     }
-    let Ok(fields) = RawJsonFields::of_body(&Bytes::copy_from_slice(bytes)) else { return };
+    let Ok(fields) = RawJsonFields::from_body(&Bytes::copy_from_slice(bytes)) else { return };
     _ = (fields.entries(), fields.texts("Attributes"), fields.number("DelaySeconds", 0..=900));
-    if let Ok(sent) = Attributes::of_request(&fields, "MessageAttributes", attributes::is_name) {
+    if let Ok(sent) = Attributes::from_request(&fields, "MessageAttributes", attributes::is_name) {
         let (md5, mut tags) = (sent.md5(), std::collections::BTreeMap::new());
         if sent.add_to(&mut tags, "").is_ok() {
-            assert_eq!(Attributes::of_tags(tags, &["All".to_owned()]).md5(), md5);
+            assert_eq!(Attributes::from_tags(tags, &["All".to_owned()]).md5(), md5);
         }
     }
 }

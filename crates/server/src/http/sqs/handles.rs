@@ -42,8 +42,8 @@ enum StaleReceiptReason {
     Unknown,
 }
 
-pub(super) fn encode(queue: &QueueName, holding: &LeaseRef) -> String {
-    BASE64URL_NOPAD.encode(format!("{queue} {} {}", holding.job, holding.token.0).as_bytes())
+pub(super) fn encode(queue: &QueueName, lease: &LeaseRef) -> String {
+    BASE64URL_NOPAD.encode(format!("{queue} {} {}", lease.job, lease.token.0).as_bytes())
 }
 
 /// Reads a handle. `None` if it is malformed, or of another queue.
@@ -76,7 +76,10 @@ async fn single(
     verb: ReceiptHandleAction,
 ) -> Result<Reply, Failure> {
     let queue = sqs.queue(&request, Consistency::Stale).await?;
-    let done = act(sqs, &queue, vec![request], verb).await?.pop().expect("one result an entry");
+    let done = apply_to_handles(sqs, &queue, vec![request], verb)
+        .await?
+        .pop()
+        .expect("one result an entry");
     Ok(Reply::ok(&done?))
 }
 
@@ -88,10 +91,10 @@ async fn batch(
     let queue = sqs.queue(&request, Consistency::Stale).await?;
     let (ids, entries) = request.entries()?;
     drop(request);
-    Ok(batch_response(&ids, act(sqs, &queue, entries, verb).await?, false))
+    Ok(batch_response(&ids, apply_to_handles(sqs, &queue, entries, verb).await?, false))
 }
 
-async fn act(
+async fn apply_to_handles(
     sqs: &SqsCall,
     queue: &QueueView,
     entries: Vec<RawJsonFields>,
@@ -100,7 +103,7 @@ async fn act(
     let commands = entries.into_iter().map(|entry| command(&queue.name, &entry, verb)).collect();
     let (mut results, mut late) = (Vec::new(), Vec::new());
     for done in sqs.submit_each(commands).await? {
-        let (outcome, (holding, is_zero)) = match done {
+        let (outcome, (lease, is_zero)) = match done {
             Ok(done) => done,
             Err(failure) => {
                 results.push(Err(failure));
@@ -108,7 +111,7 @@ async fn act(
             }
         };
         let stale =
-            if is_zero { None } else { stale(sqs, &queue.name, holding.token, outcome).await? };
+            if is_zero { None } else { stale(sqs, &queue.name, lease.token, outcome).await? };
         results.push(match (stale, verb, queue.is_fifo()) {
             (None, ..)
             | (Some(StaleReceiptReason::Gone), ReceiptHandleAction::Delete, _)
@@ -121,8 +124,8 @@ async fn act(
                 ReceiptHandleAction::Delete,
                 false,
             ) => {
-                late.push(Command::CancelLate(CancelByToken {
-                    holding,
+                late.push(Command::CancelByToken(CancelByToken {
+                    lease,
                     queue: queue.name.clone(),
                 }));
                 Ok(EmptyResponse {})
@@ -130,7 +133,7 @@ async fn act(
             (Some(StaleReceiptReason::Unknown), ReceiptHandleAction::Delete, false) => {
                 Err(no_handle())
             }
-            _ => Err(expired(&encode(&queue.name, &holding), verb, queue.is_fifo())),
+            _ => Err(expired(&encode(&queue.name, &lease), verb, queue.is_fifo())),
         });
     }
     // If the rules reject one, its job has ended or moved meanwhile.
@@ -144,17 +147,17 @@ fn command(
     entry: &RawJsonFields,
     verb: ReceiptHandleAction,
 ) -> Result<(Command, (LeaseRef, bool)), Failure> {
-    let holding =
+    let lease =
         decode(queue, &entry.text("ReceiptHandle")?.unwrap_or_default()).ok_or_else(no_handle)?;
     if verb == ReceiptHandleAction::Delete {
-        let complete = Complete { holding: holding.clone(), result: None, then: Vec::new() };
-        return Ok((Command::Complete(complete), (holding, false)));
+        let complete = Complete { lease: lease.clone(), result: None, follow_ups: Vec::new() };
+        return Ok((Command::Complete(complete), (lease, false)));
     }
     let seconds = entry
         .number("VisibilityTimeout", 0..=VISIBILITY_SECONDS_MAX)?
         .ok_or_else(|| missing("VisibilityTimeout"))?;
-    let set = SetLease { holding: holding.clone(), lease_ms: seconds * 1000 };
-    Ok((Command::SetLease(set), (holding, seconds == 0)))
+    let set = SetLease { lease: lease.clone(), lease_ms: seconds * 1000 };
+    Ok((Command::SetLease(set), (lease, seconds == 0)))
 }
 
 /// `None` if the command was accepted.
@@ -183,8 +186,8 @@ async fn stale(
     let was_here = job
         .edits
         .iter()
-        .flat_map(|edit| &edit.what)
-        .any(|it| matches!(it, EditedField::Queue(from) if from == queue));
+        .flat_map(|edit| &edit.fields)
+        .any(|edited_field| matches!(edited_field, EditedField::Queue(from) if from == queue));
     let has_token = job.attempts.iter().any(|attempt| attempt.token == token);
     Ok(Some(match (job.queue == *queue, ended_as) {
         (false, _) if came_from_here && has_token => StaleReceiptReason::DeadLetter,

@@ -34,7 +34,7 @@ pub(super) async fn start(sqs: &SqsCall, request: RawJsonFields) -> Result<Reply
     }
     let source = queue_of(sqs, "SourceArn", &request.required("SourceArn")?).await?;
     let mut action = BulkAction::MoveBack;
-    if let Some(arn) = request.text("DestinationArn")?.filter(|it| !it.is_empty()) {
+    if let Some(arn) = request.text("DestinationArn")?.filter(|text| !text.is_empty()) {
         let destination = queue_of(sqs, "DestinationArn", &arn).await?;
         if destination.name == source.name || destination.is_fifo() != source.is_fifo() {
             return Err(invalid(
@@ -46,7 +46,7 @@ pub(super) async fn start(sqs: &SqsCall, request: RawJsonFields) -> Result<Reply
             state
                 .queues()
                 .iter()
-                .any(|it| it.retry_policy.dead_letters_to.as_ref() == Some(&source.name))
+                .any(|queue| queue.retry_policy.dead_letters_to.as_ref() == Some(&source.name))
         };
         if !sqs.read(Consistency::Stale, is_target).await? {
             return Err(invalid(
@@ -101,8 +101,9 @@ async fn find(
     loop {
         let look = |state: &State| {
             let (found, next) = state.numbers(&filter, after, READ_MAX);
-            let can_return =
-                |job| state.source_of(job).is_some_and(|source| sqs.call.sees(Some(source)));
+            let can_return = |job| {
+                state.source_of(job).is_some_and(|source| sqs.call.may_see_queue(Some(source)))
+            };
             has_any |= !found.is_empty();
             jobs.extend(
                 found
@@ -136,18 +137,19 @@ async fn move_jobs(
 ) -> Result<OperationResult, Failure> {
     let by = Some("StartMessageMoveTask".into());
     let bulk = BulkCommand {
-        asked: "".into(),
+        filter_text: "".into(),
         jobs: jobs.into(),
         states: STATES.into(),
         action: action.clone(),
         by,
         next: None,
     };
-    let command =
-        Command::Operate(Operation { request_id, action: Action::OnJobs(Box::new(bulk)) });
-    let command = sqs.call.within_if_supported(command);
+    let command = Command::Operate(Operation { request_id, action: Action::Bulk(Box::new(bulk)) });
+    let command = sqs.call.restrict_if_supported(command);
     let handle = &sqs.call.server.handle;
-    let mut outcomes =
-        handle.submit(vec![command], sqs.hold()).await.map_err(|it| refusal(handle, it))?;
+    let mut outcomes = handle
+        .submit(vec![command], sqs.hold())
+        .await
+        .map_err(|unavailable| refusal(handle, unavailable))?;
     Ok(accepted(outcomes.remove(0), SingleOrBatch::Alone, present::operated)?.0)
 }

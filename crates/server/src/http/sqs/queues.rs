@@ -42,11 +42,11 @@ pub(super) async fn create(sqs: &SqsCall, request: RawJsonFields) -> Result<Repl
         ));
     }
     let name = sqs.name_in(&given).map_err(|_| foreign_queue(&given))?;
-    let mut change = AttributeChange::of(sqs, &name, &request)?;
+    let mut change = AttributeChange::new(sqs, &name, &request)?;
     let existing = |state: &State| state.queue(&name).filter(|_| !state.is_provisional(&name));
     let mut queue = sqs.read(Linearizable, existing).await?;
     if queue.is_none() {
-        sqs.call.caller.must_have(&[ADD, MANAGE].concat())?;
+        sqs.call.caller.require_scope(&[ADD, MANAGE].concat())?;
         let configure = &mut change.configure;
         // Otherwise native workers that name no queue would take its messages.
         configure.placement.is_private = Some(true);
@@ -61,9 +61,11 @@ pub(super) async fn create(sqs: &SqsCall, request: RawJsonFields) -> Result<Repl
         apply(sqs, "create", &change, QueuePrecondition::IsNew).await?;
         queue = after_change(sqs, &name).await?;
     }
-    let shown = queue.as_ref().map(|queue| settings::shown(sqs, queue));
+    let attributes = queue.as_ref().map(|queue| settings::queue_attributes(sqs, queue));
     let differs = |(name, text): &(&&str, &String)| {
-        shown.as_ref().is_some_and(|shown| shown.get(**name).map_or("", String::as_str) != *text)
+        attributes
+            .as_ref()
+            .is_some_and(|attributes| attributes.get(**name).map_or("", String::as_str) != *text)
     };
     if let Some((other, _)) = change.values.iter().find(differs) {
         return Err(error(
@@ -73,9 +75,10 @@ pub(super) async fn create(sqs: &SqsCall, request: RawJsonFields) -> Result<Repl
             ),
         ));
     }
-    let is_native = queue
-        .is_some_and(|it| settings::has_default_attempts(&it) && it.notes.get(ADOPTED).is_none());
-    if is_native && sqs.call.caller.must_have(&[ADD, MANAGE].concat()).is_ok() {
+    let is_native = queue.is_some_and(|queue| {
+        settings::has_default_attempts(&queue) && queue.notes.get(ADOPTED).is_none()
+    });
+    if is_native && sqs.call.caller.require_scope(&[ADD, MANAGE].concat()).is_ok() {
         match operate(
             sqs,
             &name,
@@ -88,7 +91,7 @@ pub(super) async fn create(sqs: &SqsCall, request: RawJsonFields) -> Result<Repl
             Err(failure) if is_out_of_space(&failure) => {}
             adopted => {
                 adopted?;
-                sqs.note_change();
+                sqs.record_change();
                 after_change(sqs, &name).await?;
             }
         }
@@ -101,7 +104,7 @@ pub(super) async fn set(sqs: &SqsCall, request: RawJsonFields) -> Result<Reply, 
     if request.parts("Attributes")?.len() == 0 {
         return Err(missing("Attributes"));
     }
-    apply(sqs, "set", &AttributeChange::of(sqs, &name, &request)?, QueuePrecondition::Exists)
+    apply(sqs, "set", &AttributeChange::new(sqs, &name, &request)?, QueuePrecondition::Exists)
         .await?;
     done(sqs, &name).await
 }
@@ -118,7 +121,7 @@ async fn apply(
             .await?
             .ok_or_else(|| settings::no_target(&change.values["RedrivePolicy"]))?;
     }
-    sqs.note_change();
+    sqs.record_change();
     let mut configure = ConfigureQueue { only_if: Some(only_if), ..change.configure.clone() };
     configure.notes.extend([now(sqs, "LastModifiedTimestamp")]);
     let step = format!("{step} {:?}", change.values);
@@ -229,7 +232,7 @@ async fn operate(
         // These two could cancel the descendants of a job in other queues.
         let ends_jobs = matches!(action, Action::PurgeQueue(_) | Action::DeleteQueue(_));
         let command = Command::Operate(Operation { request_id, action });
-        if ends_jobs { sqs.call.within_if_supported(command) } else { command }
+        if ends_jobs { sqs.call.restrict_if_supported(command) } else { command }
     });
     let handle = &sqs.call.server.handle;
     for outcome in handle
@@ -277,15 +280,21 @@ pub(super) async fn url(sqs: &SqsCall, request: RawJsonFields) -> Result<Reply, 
 }
 
 pub(super) async fn attributes(sqs: &SqsCall, request: RawJsonFields) -> Result<Reply, Failure> {
-    let mut shown = settings::as_set(sqs, &sqs.queue(&request, Linearizable).await?);
-    let asked = request.list("AttributeNames")?;
+    let mut attributes = settings::as_set(sqs, &sqs.queue(&request, Linearizable).await?);
+    let requested = request.list("AttributeNames")?;
     let is_known =
-        |name: &str| name == "All" || shown.contains_key(name) || settings::is_settable(name);
-    if let Some(unknown) = asked.iter().find(|name| !is_known(name)) {
+        |name: &str| name == "All" || attributes.contains_key(name) || settings::is_settable(name);
+    if let Some(unknown) = requested.iter().find(|name| !is_known(name)) {
         return Err(error("InvalidAttributeName", format!("Unknown Attribute {unknown:.80}.")));
     }
-    shown.retain(|name, _| asked.iter().any(|asked| asked == "All" || asked == name));
-    Ok(Reply::ok(&if shown.is_empty() { json!({}) } else { json!({"Attributes": shown}) }))
+    attributes.retain(|name, _| {
+        requested.iter().any(|requested| requested == "All" || requested == name)
+    });
+    Ok(Reply::ok(&if attributes.is_empty() {
+        json!({})
+    } else {
+        json!({"Attributes": attributes})
+    }))
 }
 
 pub(super) async fn tags(sqs: &SqsCall, request: RawJsonFields) -> Result<Reply, Failure> {
@@ -326,11 +335,11 @@ async fn page(
     request: &RawJsonFields,
     is_listed: impl Fn(&QueueView) -> bool,
 ) -> Result<(Vec<String>, Option<QueueName>), Failure> {
-    let asked = request.number("MaxResults", 1..=PAGE_MAX as u64)?;
-    let limit = asked.and_then(|it| it.try_into().ok()).unwrap_or(PAGE_MAX);
+    let requested = request.number("MaxResults", 1..=PAGE_MAX as u64)?;
+    let limit = requested.and_then(|number| number.try_into().ok()).unwrap_or(PAGE_MAX);
     let after = request
         .text("NextToken")?
-        .filter(|it| !it.is_empty())
+        .filter(|text| !text.is_empty())
         .map(|token| QueueName::parse(&token));
     let mut after =
         after.transpose().map_err(|_| invalid("NextToken must be that of an earlier answer."))?;
@@ -342,14 +351,15 @@ async fn page(
             .await?;
         let is_last = queues.len() < PAGE_MAX;
         (after, consistency) = (queues.last().map(|queue| queue.name.clone()), Stale);
-        let listed =
-            queues.into_iter().filter(|queue| is_listed(queue) && sqs.call.sees(Some(&queue.name)));
+        let listed = queues
+            .into_iter()
+            .filter(|queue| is_listed(queue) && sqs.call.may_see_queue(Some(&queue.name)));
         names.extend(listed.map(|queue| queue.name));
         if is_last {
             break;
         }
         tokio::task::yield_now().await;
     }
-    let next = (asked.is_some() && names.len() > limit).then(|| names[limit - 1].clone());
+    let next = (requested.is_some() && names.len() > limit).then(|| names[limit - 1].clone());
     Ok((names.iter().take(limit).map(|name| sqs.url(name)).collect(), next))
 }

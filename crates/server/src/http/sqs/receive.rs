@@ -74,7 +74,7 @@ pub(super) async fn receive(sqs: &SqsCall, request: RawJsonFields) -> Result<Rep
     let seconds = request.number("VisibilityTimeout", 0..=VISIBILITY_SECONDS_MAX)?;
     let lease_ms = seconds.map_or_else(|| queue.lease_ms(), |seconds| seconds * 1000);
     let max = request.number("MaxNumberOfMessages", 1..=MESSAGES_MAX)?.unwrap_or(1);
-    let asked = RequestedAttributes::of(&request)?;
+    let requested = RequestedAttributes::from_request(&request)?;
     let attempt = request.text("ReceiveRequestAttemptId")?.filter(|_| queue.is_fifo());
     let named = attempt
         .as_ref()
@@ -98,14 +98,15 @@ pub(super) async fn receive(sqs: &SqsCall, request: RawJsonFields) -> Result<Rep
     };
     let (grants, rev, undelivered) = claim_once(sqs, claim, named, wait).await?;
     let mut jobs = Vec::new();
-    if !grants.is_empty() && asked.system.iter().any(|name| OF_JOB.contains(&name.as_str())) {
+    if !grants.is_empty() && requested.system.iter().any(|name| OF_JOB.contains(&name.as_str())) {
         let look = |state: &State| grants.iter().map(|grant| state.job(&grant.job)).collect();
         jobs = sqs.read_since(rev, look).await?;
     }
     // A timeout of zero ends at once, and that of a repeated receive begins again.
     let lease_ms = if lease_ms <= LEASE_MS_MIN { 0 } else { lease_ms };
-    let to_set = grants.iter().filter(|it| lease_ms == 0 || it.lease_expires_in_ms < it.lease_ms);
-    let set = |grant| Command::SetLease(SetLease { holding: holding(grant), lease_ms });
+    let to_set =
+        grants.iter().filter(|grant| lease_ms == 0 || grant.lease_expires_in_ms < grant.lease_ms);
+    let set = |grant| Command::SetLease(SetLease { lease: lease_ref(grant), lease_ms });
     sqs.call.submit(to_set.map(set).collect()).await?;
     let mut jobs = jobs.into_iter();
     let messages = grants.into_iter().map(|grant| {
@@ -113,7 +114,7 @@ pub(super) async fn receive(sqs: &SqsCall, request: RawJsonFields) -> Result<Rep
             Some(JobOrTombstone::Job(job)) => Some(job),
             _ => None,
         };
-        asked.message(sqs, &queue, &grant, job.as_deref())
+        requested.message(sqs, &queue, &grant, job.as_deref())
     });
     let response = Reply::ok(&ReceiveResponse { messages: messages.collect() }).at(rev);
     Ok(match undelivered {
@@ -150,7 +151,7 @@ async fn claim_once(
     let outcome = handle.claim(claim(sqs.call.fresh_request_id()), wait, sqs.hold()).await?;
     let (claimed, rev) = accepted(outcome, SingleOrBatch::Alone, present::claimed)?;
     let grants = granted(claimed);
-    let undelivered = UndeliveredJobs::new(handle.clone(), grants.iter().map(holding).collect());
+    let undelivered = UndeliveredJobs::new(handle.clone(), grants.iter().map(lease_ref).collect());
     Ok((grants, rev, Some(undelivered)))
 }
 
@@ -162,27 +163,27 @@ fn granted(claimed: Vec<ClaimedJob>) -> Vec<Grant> {
     claimed.into_iter().filter_map(grant).collect()
 }
 
-fn holding(grant: &Grant) -> LeaseRef {
+fn lease_ref(grant: &Grant) -> LeaseRef {
     LeaseRef { job: grant.job.clone(), token: grant.token }
 }
 
 impl RequestedAttributes {
-    fn of(request: &RawJsonFields) -> Result<Self, Failure> {
+    fn from_request(request: &RawJsonFields) -> Result<Self, Failure> {
         let names = |field| {
             Ok::<_, Failure>(request.list(field)?.into_iter().filter(|name| name.len() <= 258))
         };
-        let asked = Self {
+        let requested = Self {
             system: names("AttributeNames")?.chain(names("MessageSystemAttributeNames")?).collect(),
             attributes: names("MessageAttributeNames")?.collect(),
         };
-        if asked.system.iter().chain(&asked.attributes).map(String::len).sum::<usize>()
+        if requested.system.iter().chain(&requested.attributes).map(String::len).sum::<usize>()
             > NAME_BYTES_MAX
         {
             return Err(invalid(format!(
                 "AttributeNames and MessageAttributeNames have at most {NAME_BYTES_MAX} bytes in all. Ask for All."
             )));
         }
-        Ok(asked)
+        Ok(requested)
     }
 
     fn message(
@@ -200,11 +201,11 @@ impl RequestedAttributes {
         let body = grant
             .payload
             .bytes
-            .here()
+            .inline_bytes()
             .map(|bytes| String::from_utf8_lossy(bytes))
             .unwrap_or_default();
-        let receipt_handle = handles::encode(&queue.name, &holding(grant));
-        let attributes = Attributes::of_tags(grant.tags.to_map(), &self.attributes);
+        let receipt_handle = handles::encode(&queue.name, &lease_ref(grant));
+        let attributes = Attributes::from_tags(grant.tags.to_map(), &self.attributes);
         let id = grant.job.as_str();
         Message {
             id: if is_uuid(id) { id.to_owned() } else { uuid(&[id]) },
@@ -231,12 +232,12 @@ impl RequestedAttributes {
         let first = job.and_then(|job| {
             job.attempts
                 .iter()
-                .rfind(|it| it.attempt == 1 && it.token <= grant.token)
+                .rfind(|attempt| attempt.attempt == 1 && attempt.token <= grant.token)
                 .or(job.attempts.first())
         });
         let source = job
             .and_then(|job| state::dead_letter_of(&job.edits).or(job.dead_letter_of.as_ref()))
-            .filter(|from| sqs.call.sees(Some(from)));
+            .filter(|from| sqs.call.may_see_queue(Some(from)));
         let all = [
             ("SenderId", Some(ACCOUNT.to_owned())),
             ("SentTimestamp", Some(grant.added_at.0.to_string())),
@@ -251,7 +252,9 @@ impl RequestedAttributes {
             tag("MessageDeduplicationId"),
             tag("AWSTraceHeader"),
         ];
-        let is_asked = |name: &str| self.system.iter().any(|asked| asked == "All" || asked == name);
+        let is_asked = |name: &str| {
+            self.system.iter().any(|requested| requested == "All" || requested == name)
+        };
         all.into_iter()
             .filter(|(name, _)| is_asked(name))
             .filter_map(|(name, value)| Some((name, value?)))

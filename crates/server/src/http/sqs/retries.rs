@@ -23,7 +23,7 @@ pub(crate) struct SdkAttempt {
 
 impl SdkAttempt {
     /// Reads a header such as `amz-sdk-request: attempt=2; max=3`.
-    pub(crate) fn of(headers: &HeaderMap) -> Option<Self> {
+    pub(crate) fn from_headers(headers: &HeaderMap) -> Option<Self> {
         let header = headers.get("amz-sdk-request")?.to_str().ok()?;
         let field = |prefix: &str| {
             let value = header.split(';').find_map(|field| field.trim().strip_prefix(prefix))?;

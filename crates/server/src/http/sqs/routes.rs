@@ -53,7 +53,7 @@ macro_rules! action {
             };
             Ok(response.await.map_or_else(refusal, respond))
         }
-        Route::new(Method::POST, concat!("/sqs/", $name), $scopes, handle).confined()
+        Route::new(Method::POST, concat!("/sqs/", $name), $scopes, handle).for_restricted_tokens()
     }};
 }
 
@@ -84,7 +84,8 @@ impl SqsRouter {
         ];
         Self {
             actions,
-            unsupported: Route::new(Method::POST, "/sqs/unsupported", ANY, unsupported).confined(),
+            unsupported: Route::new(Method::POST, "/sqs/unsupported", ANY, unsupported)
+                .for_restricted_tokens(),
             xml: Route::new(Method::POST, "/sqs/xml", EVERYONE, xml),
         }
     }
@@ -98,14 +99,16 @@ impl SqsRouter {
         // `Content-Type` doesn't show the XML protocol, because `curl -d` sends the same.
         let given = headers
             .get(AUTHORIZATION)
-            .filter(|it| it.as_bytes().starts_with(tls::AWS_SCHEME.as_bytes()))?;
+            .filter(|header| header.as_bytes().starts_with(tls::AWS_SCHEME.as_bytes()))?;
         let signature = AwsAuthorizationHeader::parse(given.to_str().ok()?)?;
         (signature.service == "sqs").then_some(&self.xml)
     }
 
     /// The route for the XML protocol, if this query or form has the parameter `Action`.
     pub(crate) fn find_xml(&self, form: &[u8]) -> Option<&Route> {
-        form.split(|byte| *byte == b'&').any(|it| it.starts_with(b"Action=")).then_some(&self.xml)
+        form.split(|byte| *byte == b'&')
+            .any(|part| part.starts_with(b"Action="))
+            .then_some(&self.xml)
     }
 
     /// Whether the body of a request that is no call of the API may be a form of the XML protocol.
@@ -116,7 +119,7 @@ impl SqsRouter {
         let is_signed = request
             .headers()
             .get(AUTHORIZATION)
-            .is_some_and(|it| it.as_bytes().starts_with(b"AWS"));
+            .is_some_and(|header| header.as_bytes().starts_with(b"AWS"));
         request.method() == Method::POST && (is_queue_url || is_signed)
     }
 }
@@ -131,10 +134,10 @@ fn action_in(headers: &HeaderMap) -> Option<&str> {
 }
 
 async fn open(arrival: AdmittedRequest) -> Result<(SqsCall, RawJsonFields), Failure> {
-    let mut sqs = SqsCall::of(arrival).await?;
+    let mut sqs = SqsCall::from_request(arrival).await?;
     // The fields are slices of the body, which a call keeps while it waits for a leader.
     let body = sqs.call.take_counted_body()?;
-    Ok((sqs, RawJsonFields::of_body(&body)?))
+    Ok((sqs, RawJsonFields::from_body(&body)?))
 }
 
 fn respond(reply: Reply) -> Response {
@@ -149,14 +152,14 @@ async fn unsupported(arrival: AdmittedRequest) -> Result<Response, Failure> {
         action if action.contains("MessageMoveTask") => "This server stores no move tasks: the messages have moved when StartMessageMoveTask returns.".to_owned(),
         action => format!("This server doesn't support the action {action:.80}."),
     };
-    let failure = Call::of(arrival).await.err();
+    let failure = Call::from_request(arrival).await.err();
     Ok(refusal(failure.unwrap_or_else(|| error("UnsupportedOperation", text))))
 }
 
 async fn xml(mut arrival: AdmittedRequest) -> Result<Response, Failure> {
     // The caller needs no token, so nothing is decompressed for it.
     arrival.request.headers_mut().remove(CONTENT_ENCODING);
-    Call::of(arrival).await?;
+    Call::from_request(arrival).await?;
     let mut response = reply::text("text/xml", NO_XML);
     *response.status_mut() = StatusCode::BAD_REQUEST;
     Ok(response)

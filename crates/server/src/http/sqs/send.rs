@@ -62,7 +62,7 @@ struct SendResponse {
 
 pub(super) async fn send(sqs: &SqsCall, request: RawJsonFields) -> Result<Reply, Failure> {
     let queue = sqs.queue(&request, Consistency::Stale).await?;
-    let message = Message::of(&request)?;
+    let message = Message::from_fields(&request)?;
     drop(request);
     message.check_fifo(&queue)?;
     let (command, sent) = message.command(sqs, &queue, &sqs.identity(), "")?;
@@ -74,7 +74,7 @@ pub(super) async fn send(sqs: &SqsCall, request: RawJsonFields) -> Result<Reply,
 pub(super) async fn send_batch(sqs: &SqsCall, request: RawJsonFields) -> Result<Reply, Failure> {
     let queue = sqs.queue(&request, Consistency::Stale).await?;
     let (ids, entries) = request.entries()?;
-    let messages: Vec<_> = entries.iter().map(Message::of).collect();
+    let messages: Vec<_> = entries.iter().map(Message::from_fields).collect();
     drop((request, entries));
     let bytes: usize = messages.iter().flatten().map(Message::size).sum();
     if bytes > MESSAGE_BYTES_MAX {
@@ -89,8 +89,8 @@ pub(super) async fn send_batch(sqs: &SqsCall, request: RawJsonFields) -> Result<
     messages
         .iter()
         .flatten()
-        .try_for_each(|it| it.check_fifo(&queue))
-        .map_err(|it| invalid(it.error.error))?;
+        .try_for_each(|message| message.check_fifo(&queue))
+        .map_err(|failure| invalid(failure.error.error))?;
     let identity = sqs.identity();
     let commands = messages
         .into_iter()
@@ -127,7 +127,7 @@ async fn check_duplicate(
     if queue.is_fifo()
         && matches!(
             outcome.result,
-            Ok(state::CommandReply::AddedTo { once: CallEffect::Duplicate, .. })
+            Ok(state::CommandReply::AddedTo { effect: CallEffect::Duplicate, .. })
         )
     {
         let now = sqs.read_since(outcome.rev, |state| state.queue(&queue.name)).await?;
@@ -139,7 +139,7 @@ async fn check_duplicate(
 }
 
 impl Message {
-    fn of(fields: &RawJsonFields) -> Result<Self, Failure> {
+    fn from_fields(fields: &RawJsonFields) -> Result<Self, Failure> {
         let forbidden = || {
             error(
                 "InvalidMessageContents",
@@ -162,8 +162,8 @@ impl Message {
         };
         Ok(Self {
             body,
-            attributes: Attributes::of_request(fields, "MessageAttributes", attributes::is_name)?,
-            system: Attributes::of_request(fields, "MessageSystemAttributes", |name| {
+            attributes: Attributes::from_request(fields, "MessageAttributes", attributes::is_name)?,
+            system: Attributes::from_request(fields, "MessageSystemAttributes", |name| {
                 name == "AWSTraceHeader"
             })?,
             group: id("MessageGroupId")?,
@@ -231,8 +231,8 @@ impl Message {
             .unwrap_or_else(|| queue.number("DelaySeconds"));
         let (body_md5, attributes_md5, system_md5) =
             (attributes::md5(&body), attributes.md5(), system.md5());
-        let [of_attributes, of_group, of_once] =
-            [&attributes_md5, &group, &deduplication].map(|it| it.as_deref().unwrap_or_default());
+        let [of_attributes, of_group, of_once] = [&attributes_md5, &group, &deduplication]
+            .map(|text| text.as_deref().unwrap_or_default());
         let id = uuid(&[
             queue.name.as_str(),
             identity,
@@ -299,7 +299,7 @@ impl Message {
             system_md5,
             sequence_number: None,
         };
-        Ok((Command::AddTo(Box::new(add)), sent))
+        Ok((Command::AddToExistingQueue(Box::new(add)), sent))
     }
 }
 
@@ -311,7 +311,7 @@ impl SendResponse {
                 let number = number.filter(|_| queue.is_fifo());
                 Ok(Self {
                     message_id: job,
-                    sequence_number: number.map(|it| sequence_number(it.0)),
+                    sequence_number: number.map(|number| sequence_number(number.0)),
                     ..self
                 })
             }

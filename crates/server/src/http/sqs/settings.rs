@@ -94,7 +94,7 @@ impl QueueAttributes for QueueView {
         let set = self.notes.iter().find(|(key, _)| key.strip_prefix(ATTRIBUTE) == Some(name));
         // Releases up to 0.7 stored these.
         let set = set.filter(|_| !UNSUPPORTED.contains(&name));
-        let default = || SETTABLE.iter().find(|it| it.0 == name).map_or("", |it| it.2);
+        let default = || SETTABLE.iter().find(|entry| entry.0 == name).map_or("", |entry| entry.2);
         set.map_or_else(default, |note| note.1)
     }
 
@@ -113,13 +113,13 @@ fn is_fifo(queue: &QueueName) -> bool {
 
 /// Whether `GetQueueAttributes` knows this name, even if the queue has no value for it.
 pub(super) fn is_settable(name: &str) -> bool {
-    SETTABLE.iter().any(|it| it.0 == name)
+    SETTABLE.iter().any(|entry| entry.0 == name)
 }
 
 /// All attributes that a queue has.
-pub(super) fn shown(sqs: &SqsCall, queue: &QueueView) -> BTreeMap<&'static str, String> {
+pub(super) fn queue_attributes(sqs: &SqsCall, queue: &QueueView) -> BTreeMap<&'static str, String> {
     let count = |states: &[JobState]| {
-        states.iter().filter_map(|it| queue.totals.by_status.get(it)).sum::<u64>()
+        states.iter().filter_map(|state| queue.totals.by_status.get(state)).sum::<u64>()
     };
     let policy = &queue.retry_policy;
     let numbers = [
@@ -134,10 +134,14 @@ pub(super) fn shown(sqs: &SqsCall, queue: &QueueView) -> BTreeMap<&'static str, 
         ("ApproximateNumberOfMessagesNotVisible", count(&[JobState::Claimed, JobState::Running])),
         ("ApproximateNumberOfMessagesDelayed", count(&[JobState::Scheduled, JobState::Blocked])),
     ];
-    let names =
-        SETTABLE.iter().map(|it| it.0).filter(|name| queue.is_fifo() || !OF_FIFO.contains(name));
-    let texts = names.map(|name| (name, queue.text(name).to_owned())).filter(|it| !it.1.is_empty());
-    let target = policy.dead_letters_to.as_ref().filter(|target| sqs.call.sees(Some(target)));
+    let names = SETTABLE
+        .iter()
+        .map(|entry| entry.0)
+        .filter(|name| queue.is_fifo() || !OF_FIFO.contains(name));
+    let texts =
+        names.map(|name| (name, queue.text(name).to_owned())).filter(|entry| !entry.1.is_empty());
+    let target =
+        policy.dead_letters_to.as_ref().filter(|target| sqs.call.may_see_queue(Some(target)));
     let attempts = policy.dead_letters_after.or(queue.settings.max_attempts);
     let attempts = attempts.unwrap_or(if policy.max_age_ms.is_some() {
         MAX_ATTEMPTS_MAX
@@ -163,7 +167,7 @@ pub(super) struct AttributeChange {
 
 impl AttributeChange {
     /// Reads the field `Attributes`. An empty text removes an attribute.
-    pub(super) fn of(
+    pub(super) fn new(
         sqs: &SqsCall,
         queue: &QueueName,
         request: &RawJsonFields,
@@ -173,7 +177,8 @@ impl AttributeChange {
         for (given, text) in request.texts("Attributes")? {
             let unknown =
                 || error("InvalidAttributeName", format!("Unknown Attribute {given:.80}."));
-            let (name, kind, _) = SETTABLE.iter().find(|it| it.0 == given).ok_or_else(unknown)?;
+            let (name, kind, _) =
+                SETTABLE.iter().find(|entry| entry.0 == given).ok_or_else(unknown)?;
             let is = |word| text.eq_ignore_ascii_case(word);
             match *name {
                 "FifoQueue" if is("true") == is_fifo(queue) => {}
@@ -233,12 +238,12 @@ fn unsupported(name: &str) -> Failure {
 /// Returns a value as SQS shows it.
 fn checked(name: &str, kind: &AttributeKind, text: String) -> Result<String, Failure> {
     let wrong =
-        |wanted: String| error("InvalidAttributeValue", format!("{name} must be {wanted}."));
+        |expected: String| error("InvalidAttributeValue", format!("{name} must be {expected}."));
     match kind {
         AttributeKind::Number(range) => {
             let number = text.parse().ok().filter(|number| range.contains(number));
             number
-                .map(|it| it.to_string())
+                .map(|number| number.to_string())
                 .ok_or_else(|| wrong(format!("{} to {}", range.start(), range.end())))
         }
         AttributeKind::OneOf(words) => {
@@ -255,7 +260,7 @@ fn redrive(sqs: &SqsCall, queue: &QueueName, policy: &str) -> Result<(QueueName,
     let wrong = |reason: &str| invalid_value("RedrivePolicy", policy, reason);
     let lacks =
         |name| wrong(&format!("Redrive policy does not contain mandatory attribute: {name}."));
-    let fields = RawJsonFields::of("RedrivePolicy", &Bytes::copy_from_slice(policy.as_bytes()));
+    let fields = RawJsonFields::new("RedrivePolicy", &Bytes::copy_from_slice(policy.as_bytes()));
     let fields = fields.map_err(|_| wrong("Redrive policy is not a valid JSON map."))?;
     let arn = fields
         .text("deadLetterTargetArn")
@@ -265,8 +270,9 @@ fn redrive(sqs: &SqsCall, queue: &QueueName, policy: &str) -> Result<(QueueName,
     let attempts = fields
         .number("maxReceiveCount", 1..=MAX_ATTEMPTS_MAX.into())
         .map_err(|_| wrong(&format!("Invalid value for maxReceiveCount, {range}.")))?;
-    let attempts =
-        attempts.and_then(|it| it.try_into().ok()).ok_or_else(|| lacks("maxReceiveCount"))?;
+    let attempts = attempts
+        .and_then(|attempts| attempts.try_into().ok())
+        .ok_or_else(|| lacks("maxReceiveCount"))?;
     let target = sqs.name_in(&arn).map_err(|_| no_target(policy))?;
     if target == *queue {
         return Err(wrong("A queue can't be its own dead-letter queue."));
@@ -290,14 +296,14 @@ fn with_numeric_count(policy: String, attempts: u32) -> String {
 
 /// Like [`shown`], but with the redrive policy as it was set, unless the native API has changed it since.
 pub(super) fn as_set(sqs: &SqsCall, queue: &QueueView) -> BTreeMap<&'static str, String> {
-    let mut shown = shown(sqs, queue);
+    let mut attributes = queue_attributes(sqs, queue);
     let meaning = |policy: &str| redrive(sqs, &queue.name, policy).ok();
-    if let Some((policy, given)) = shown.get_mut("RedrivePolicy").zip(queue.notes.get(REDRIVE))
-        && meaning(given).is_some_and(|it| Some(it) == meaning(policy))
+    if let Some((policy, given)) = attributes.get_mut("RedrivePolicy").zip(queue.notes.get(REDRIVE))
+        && meaning(given).is_some_and(|entry| Some(entry) == meaning(policy))
     {
         given.clone_into(policy);
     }
-    shown
+    attributes
 }
 
 pub(super) fn too_many_notes() -> Failure {

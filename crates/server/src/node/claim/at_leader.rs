@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::{
     Caller, GrantDispatcher, PendingClaim, WaitingClaims,
-    grants::{ReleaseScope, granted, is_nothing},
+    grants::{ReleaseScope, granted, has_no_jobs},
     waiting::WaiterHandle,
 };
 use crate::node::{
@@ -75,49 +75,49 @@ impl ClaimsAtLeader {
         route: &Route,
         claimant: &mut PendingClaim<E>,
     ) -> Result<Outcome, AttemptError> {
-        if let JobSearchResult::Answer(outcome) = self.look_for(claimant, None).await? {
+        if let JobSearchResult::Answer(outcome) = self.propose_if_job_ready(claimant, None).await? {
             return Ok(outcome);
         }
         if !claimant.has_wait_left() {
             return self.respond_empty(claimant).await;
         }
-        let mut place = self.waiting.join(&claimant.asked)?;
+        let mut waiter = self.waiting.join(&claimant.claim)?;
         claimant.has_waited = true;
-        if let Some(told) = claimant.begins_to_wait.take() {
+        if let Some(reported) = claimant.begins_to_wait.take() {
             // Ignores errors: if the caller is gone, the claim is abandoned before its next search.
-            let _ = told.send(());
+            let _ = reported.send(());
         }
         while claimant.has_wait_left() {
-            place.start_waiting();
-            match self.look_for(claimant, Some(&place)).await? {
+            waiter.start_waiting();
+            match self.propose_if_job_ready(claimant, Some(&waiter)).await? {
                 JobSearchResult::Answer(outcome) => {
-                    leave(place, &outcome);
+                    leave(waiter, &outcome);
                     return Ok(outcome);
                 }
                 JobSearchResult::LostRace => {}
                 JobSearchResult::Nothing => {
                     let mut until = claimant.wait_until;
-                    let worker = &claimant.asked.with.claim.worker;
-                    let (is_draining, is_kept_free) = self.replica.look(|machine| {
+                    let worker = &claimant.claim.with.claim.worker;
+                    let (is_draining, is_kept_free) = self.replica.read_machine(|machine| {
                         let state = machine.state();
                         (state.is_draining(worker), state.is_kept_free(worker))
                     });
                     if is_draining {
-                        place.stand_aside();
+                        waiter.leave_and_pass_wake_ups();
                         until = until.min(Instant::now() + DRAINING_PAUSE);
                     } else {
-                        place.stay(is_kept_free);
+                        waiter.keep_waiting(is_kept_free);
                     }
                     if is_draining || is_kept_free {
-                        self.wait_in(&place, route, claimant, until).await?;
-                    } else if let Some(outcome) = self.stand_by(&place, route, claimant).await? {
-                        leave(place, &outcome);
+                        self.wait_in(&waiter, route, claimant, until).await?;
+                    } else if let Some(outcome) = self.stand_by(&waiter, route, claimant).await? {
+                        leave(waiter, &outcome);
                         return Ok(outcome);
                     }
                 }
             }
         }
-        drop(place);
+        drop(waiter);
         self.respond_empty(claimant).await
     }
 
@@ -127,25 +127,25 @@ impl ClaimsAtLeader {
     }
 
     /// Whether there is a job for this claim, as far as this replica knows.
-    pub(super) fn would_grant(&self, asked: &RankedClaim) -> bool {
-        self.replica.look(|machine| would_grant(machine.state(), asked))
+    pub(super) fn would_grant(&self, claim: &RankedClaim) -> bool {
+        self.replica.read_machine(|machine| would_grant(machine.state(), claim))
     }
 
     /// Proposes the claim if there is a job for it. Meanwhile the claim isn't in the wait list, so new jobs wake
     /// other claims.
-    async fn look_for<E>(
+    async fn propose_if_job_ready<E>(
         &self,
         claimant: &PendingClaim<E>,
-        place: Option<&WaiterHandle>,
+        waiter: Option<&WaiterHandle>,
     ) -> Result<JobSearchResult, AttemptError> {
-        if !self.would_grant(&claimant.asked) {
+        if !self.would_grant(&claimant.claim) {
             return Ok(JobSearchResult::Nothing);
         }
-        if let Some(place) = place {
-            place.step_out();
+        if let Some(waiter_handle) = waiter {
+            waiter_handle.leave_while_proposing();
         }
         let outcome = self.propose(claimant).await?;
-        Ok(if is_nothing(&outcome) {
+        Ok(if has_no_jobs(&outcome) {
             JobSearchResult::LostRace
         } else {
             JobSearchResult::Answer(outcome)
@@ -155,27 +155,27 @@ impl ClaimsAtLeader {
     /// Waits like [`Self::wait_in`], but meanwhile the claim may join the entry of an add. Returns its outcome there, unless that is empty.
     async fn stand_by<E>(
         &self,
-        place: &WaiterHandle,
+        waiter: &WaiterHandle,
         route: &Route,
         claimant: &mut PendingClaim<E>,
     ) -> Result<Option<Outcome>, AttemptError> {
         let (until, deadline) = (claimant.wait_until, claimant.deadline);
         let (standby, receiver) =
-            StandbyClaim::new(claimant.work.clone(), claimant.asked.with.claim.max, deadline);
-        place.set_standby(Some((standby, claimant.caller.clone())));
+            StandbyClaim::new(claimant.commands.clone(), claimant.claim.with.claim.max, deadline);
+        waiter.set_standby(Some((standby, claimant.caller.clone())));
         let mut proposed = pin!(receiver.outcome());
         let (waited, attempt) = tokio::select! {
             biased;
-            waited = self.wait_in(place, route, claimant, until) => {
+            waited = self.wait_in(waiter, route, claimant, until) => {
                 // If the claim is in an entry already, its jobs must still be delivered or released.
-                place.set_standby(None);
+                waiter.set_standby(None);
                 let unknown = Some(Err(AttemptError::Unknown));
                 (waited, timeout_at(deadline, proposed).await.unwrap_or(unknown))
             }
             attempt = &mut proposed => (Ok(()), attempt),
         };
         match attempt.transpose()?.map(|outcomes| self.grants.response_of(outcomes)) {
-            Some(outcome) if !is_nothing(&outcome) => Ok(Some(outcome)),
+            Some(outcome) if !has_no_jobs(&outcome) => Ok(Some(outcome)),
             _ => waited.map(|()| None),
         }
     }
@@ -183,7 +183,7 @@ impl ClaimsAtLeader {
     /// Waits until a waiting claim should search again, at most until `until`.
     async fn wait_in<E>(
         &self,
-        place: &WaiterHandle,
+        waiter: &WaiterHandle,
         route: &Route,
         claimant: &mut PendingClaim<E>,
         until: Instant,
@@ -194,14 +194,14 @@ impl ClaimsAtLeader {
             () = self.routing.rerouted(route) => Err(AttemptError::NotProposed),
             () = self.lifecycle.reached(Phase::Draining), if is_clients => Err(AttemptError::NotProposed),
             () = claimant.reply.closed() => Ok(()),
-            () = place.woken() => Ok(()),
+            () = waiter.woken() => Ok(()),
             () = sleep_until(until) => Ok(()),
         }
     }
 
     /// The response to a claim that waits no longer. If it is empty, nothing is written to the log.
     async fn respond_empty<E>(&self, claimant: &PendingClaim<E>) -> Result<Outcome, AttemptError> {
-        let reading = Box::pin(self.read_empty(&claimant.asked, claimant.deadline));
+        let reading = Box::pin(self.read_empty(&claimant.claim, claimant.deadline));
         let (empty, would_grant) = reading.await?;
         if would_grant && !claimant.is_abandoned() {
             return self.propose(claimant).await;
@@ -212,7 +212,7 @@ impl ClaimsAtLeader {
     /// The empty response, from a linearizable read, and whether the claim would get another one.
     pub(super) async fn read_empty(
         &self,
-        asked: &RankedClaim,
+        claim: &RankedClaim,
         deadline: Instant,
     ) -> Result<(Outcome, bool), AttemptError> {
         let barrier = timeout_at(deadline, self.requests.reads().reach_barrier_here()).await;
@@ -221,7 +221,7 @@ impl ClaimsAtLeader {
         }
         let (would_grant, rev) = self
             .replica
-            .look(|machine| (would_grant(machine.state(), asked), machine.state().rev()));
+            .read_machine(|machine| (would_grant(machine.state(), claim), machine.state().rev()));
         Ok((Outcome { rev, result: Ok(CommandReply::Claimed(Vec::new())) }, would_grant))
     }
 
@@ -229,18 +229,18 @@ impl ClaimsAtLeader {
         if claimant.caller.is_gone() {
             return Err(AttemptError::NotProposed);
         }
-        let outcomes = self.requests.propose(claimant.work.clone(), claimant.deadline).await?;
+        let outcomes = self.requests.propose(claimant.commands.clone(), claimant.deadline).await?;
         Ok(self.grants.response_of(outcomes))
     }
 }
 
-fn would_grant(state: &State, asked: &RankedClaim) -> bool {
-    state.would_grant_to(&asked.with.claim, &asked.with.capacity)
+fn would_grant(state: &State, claim: &RankedClaim) -> bool {
+    state.would_grant_to(&claim.with.claim, &claim.with.capacity)
 }
 
 /// Leaves the wait list, and reports which jobs were granted.
-fn leave(place: WaiterHandle, outcome: &Outcome) {
+fn leave(waiter: WaiterHandle, outcome: &Outcome) {
     if let Ok(CommandReply::Claimed(jobs)) = &outcome.result {
-        place.leave_with(granted(jobs).map(|grant| (&grant.queue, &grant.work_type)));
+        waiter.leave_with(granted(jobs).map(|grant| (&grant.queue, &grant.work_type)));
     }
 }

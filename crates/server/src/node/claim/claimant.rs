@@ -39,9 +39,9 @@ pub(crate) struct PendingClaim<E> {
     /// The caller that waits for the claim.
     pub(crate) caller: Caller,
     /// The claim.
-    pub(crate) asked: Arc<RankedClaim>,
+    pub(crate) claim: Arc<RankedClaim>,
     /// The claim, encoded for an entry of the log.
-    pub(crate) work: EncodedCommands,
+    pub(crate) commands: EncodedCommands,
     /// The time until which the claim waits for a job.
     pub(crate) wait_until: Instant,
     /// How long the claim is held while there is no leader.
@@ -68,7 +68,7 @@ impl<E> PendingClaim<E> {
     }
 
     /// Whether nobody needs the result: the caller has gone, and there is nothing to release.
-    pub(super) fn is_pointless(&self, retry: RetryState) -> bool {
+    pub(super) fn is_unneeded(&self, retry: RetryState) -> bool {
         self.is_abandoned() && (!retry.may_be_proposed() || self.may_come_again)
     }
 

@@ -12,7 +12,7 @@ use tokio::{sync::oneshot, time::Instant};
 use super::{
     Caller, ClaimsAtLeader, GrantDispatcher, PendingClaim, WaitingClaims, WaitingWorkers,
     forwarded::{ReceivedClaims, SentClaims},
-    grants::{ReleaseScope, is_nothing},
+    grants::{ReleaseScope, has_no_jobs},
 };
 use crate::node::{
     common::{CallerId, Lifecycle, NotAppliedReason, Phase, Unavailable},
@@ -102,31 +102,31 @@ impl ClaimRouter {
     /// decides what happens to a job that the client doesn't take.
     pub(crate) async fn claim(
         self: &Arc<Self>,
-        asked: RankedClaim,
+        claim: RankedClaim,
         caller_id: CallerId,
         wait_until: Instant,
         hold: Duration,
         may_come_again: bool,
     ) -> Result<Outcome, Unavailable> {
-        let work = EncodedCommands::one(&asked.command());
-        self.requests.check_memory(&work)?;
-        let permit = self.requests.admission().admit_claim(work.bytes);
+        let commands = EncodedCommands::one(&claim.command());
+        self.requests.check_memory(&commands)?;
+        let permit = self.requests.admission().admit_claim(commands.bytes);
         let _permit = permit.map_err(Unavailable::NotApplied)?;
         let may_wait = wait_until > Instant::now();
         let allowance = self.requests.admission().admit_waiter(
             caller_id,
-            &asked.with.claim,
-            work.bytes,
+            &claim.with.claim,
+            commands.bytes,
             may_wait,
         );
         let _allowance = allowance.map_err(Unavailable::NotApplied)?;
-        let asked = Arc::new(asked);
-        let _waiting = self.workers.enter(&asked);
+        let claim = Arc::new(claim);
+        let _waiting = self.workers.enter(&claim);
         let (reply, response) = oneshot::channel();
         let claimant = PendingClaim {
             caller: Caller::Client(caller_id),
-            work,
-            asked,
+            commands,
+            claim,
             wait_until,
             hold,
             deadline: claimed_by(wait_until, hold),
@@ -145,12 +145,12 @@ impl ClaimRouter {
     pub(crate) async fn end_and_claim(
         self: &Arc<Self>,
         ends: Vec<Command>,
-        asked: RankedClaim,
+        claim: RankedClaim,
         deadline: Instant,
         may_come_again: bool,
     ) -> Result<(Vec<Outcome>, Vec<ClaimedJob>, Rev), Unavailable> {
         let mut commands = ends;
-        commands.push(asked.into_command());
+        commands.push(claim.into_command());
 
         let claims = Arc::clone(self);
         let unwanted = if may_come_again { ReleaseScope::Nothing } else { ReleaseScope::All };
@@ -203,14 +203,14 @@ impl ClaimRouter {
     /// Handles a claim until it has an outcome, at whichever node leads, even if the caller goes away.
     async fn run(self: Arc<Self>, mut claimant: PendingClaim<Unavailable>) {
         let mut retry = RetryState::default();
-        let result = self.claim_somewhere(&mut claimant, &mut retry).await;
+        let result = self.claim_at_current_leader(&mut claimant, &mut retry).await;
         let unwanted =
             if retry.may_be_proposed() { ReleaseScope::All } else { ReleaseScope::Fresh };
         self.grants.deliver(claimant, result, unwanted);
     }
 
     /// Claims at the current leader, repeatedly, until there is an outcome or the time is up.
-    pub(crate) async fn claim_somewhere(
+    pub(crate) async fn claim_at_current_leader(
         &self,
         claimant: &mut PendingClaim<Unavailable>,
         retry: &mut RetryState,
@@ -218,40 +218,43 @@ impl ClaimRouter {
         let mut backoff = Backoff::default();
         let mut held_since = Instant::now();
         loop {
-            if !self.lets_wait() {
+            if !self.allows_long_polls() {
                 claimant.wait_until = claimant.wait_until.min(Instant::now());
             }
             let held_until = (held_since + claimant.hold).min(claimant.deadline);
             let Some(route) = self.routing.route_by(held_until).await else {
-                return Err(self.requests.give_up(*retry));
+                return Err(self.requests.timeout_error(*retry));
             };
             let attempt = match &route {
                 Route::Nowhere => Err(AttemptError::NotProposed),
                 Route::Here { .. } => self.at_leader.claim(&route, claimant).await,
-                Route::There { .. } => Box::pin(self.claim_there(&route, claimant)).await,
+                Route::There { .. } => {
+                    Box::pin(self.claim_at_remote_leader(&route, claimant)).await
+                }
             };
             match attempt {
                 // An earlier attempt may still be in progress and be granted a job. Only a later entry of the
                 // log can tell.
                 Ok(outcome)
-                    if is_nothing(&outcome)
+                    if has_no_jobs(&outcome)
                         && retry.may_be_proposed()
-                        && !claimant.is_pointless(*retry) =>
+                        && !claimant.is_unneeded(*retry) =>
                 {
-                    let settled = self.requests.carry_out(claimant.work.clone(), claimant.deadline);
+                    let settled =
+                        self.requests.execute(claimant.commands.clone(), claimant.deadline);
                     let settled =
                         Box::pin(settled).await.map(|outcomes| self.grants.response_of(outcomes));
-                    return settled.map_err(|_| self.requests.give_up(*retry));
+                    return settled.map_err(|_| self.requests.timeout_error(*retry));
                 }
                 Ok(outcome) => return Ok(outcome),
-                Err(attempt_error) => retry.note(attempt_error)?,
+                Err(attempt_error) => retry.record(attempt_error)?,
             }
             // `hold` limits each period without a leader. The wait for a job doesn't count.
             if mem::take(&mut claimant.has_waited) {
                 (held_since, backoff) = (Instant::now(), Backoff::default());
             }
             if self.is_over(claimant, *retry, held_since) {
-                return Err(self.requests.give_up_on(&claimant.work, *retry));
+                return Err(self.requests.timeout_error_for(&claimant.commands, *retry));
             }
             backoff.pause(&self.routing, &route).await;
         }
@@ -266,30 +269,30 @@ impl ClaimRouter {
     ) -> bool {
         // When this node ends all waits, a waiting claim still searches once more and gets its response, however
         // long it was held.
-        let is_sent_home = !self.lets_wait() && claimant.has_wait_left();
+        let is_sent_home = !self.allows_long_polls() && claimant.has_wait_left();
         let is_held_too_long = !is_sent_home && held_since.elapsed() >= claimant.hold;
-        claimant.is_pointless(retry) || is_held_too_long || Instant::now() >= claimant.deadline
+        claimant.is_unneeded(retry) || is_held_too_long || Instant::now() >= claimant.deadline
     }
 
-    fn lets_wait(&self) -> bool {
+    fn allows_long_polls(&self) -> bool {
         self.lifecycle.phase() < Phase::Draining
     }
 
     /// Claims at the leader, which is another node.
-    async fn claim_there(
+    async fn claim_at_remote_leader(
         &self,
         route: &Route,
         claimant: &mut PendingClaim<Unavailable>,
     ) -> Result<Outcome, AttemptError> {
         // This replica's state is a moment old, but nearly always right. The claim can then share a request
         // with other commands.
-        if self.at_leader.would_grant(&claimant.asked) {
+        if self.at_leader.would_grant(&claimant.claim) {
             let timeout = claimant.hold.max(ATTEMPT_TIMEOUT);
             let attempt_by = claimant.deadline.min(Instant::now() + timeout);
-            let forwarded = self.requests.enqueue(route, claimant.work.clone(), attempt_by)?;
+            let forwarded = self.requests.enqueue(route, claimant.commands.clone(), attempt_by)?;
             let outcomes = forwarded.outcome().await?;
             let outcome = self.grants.response_of(outcomes);
-            if !is_nothing(&outcome) {
+            if !has_no_jobs(&outcome) {
                 return Ok(outcome);
             }
         }

@@ -94,12 +94,12 @@ impl GrantDispatcher {
     pub(super) fn delivery(
         self: &Arc<Self>,
         outcome: Outcome,
-        unwanted: ReleaseScope,
+        release_scope: ReleaseScope,
         is_superseded: Arc<AtomicBool>,
     ) -> UndeliveredGrant {
         UndeliveredGrant {
             outcome: Some(outcome),
-            unwanted,
+            release_scope,
             is_superseded,
             grants: Arc::clone(self),
         }
@@ -107,18 +107,18 @@ impl GrantDispatcher {
 
     /// Releases granted jobs that nobody holds. Their attempts don't count.
     pub(super) fn release_unwanted<'a>(&self, grants: impl Iterator<Item = &'a Grant>) {
-        let holdings: Vec<_> =
+        let leases: Vec<_> =
             grants.map(|grant| LeaseRef { job: grant.job.clone(), token: grant.token }).collect();
-        if holdings.is_empty() {
+        if leases.is_empty() {
             return;
         }
         let requests = Arc::clone(&self.requests);
         self.lifecycle.spawn(async move {
-            let release = |holding| ReleaseWithDetails::undelivered(holding, 0).command();
-            let releases: Vec<Command> = holdings.into_iter().map(release).collect();
+            let release = |lease| ReleaseWithDetails::undelivered(lease, 0).command();
+            let releases: Vec<Command> = leases.into_iter().map(release).collect();
             let deadline = Instant::now() + GIVE_BACK_TIMEOUT;
             for work in EncodedCommands::cut(&releases) {
-                if let Err(reason) = requests.carry_out(work, deadline).await {
+                if let Err(reason) = requests.execute(work, deadline).await {
                     tracing::warn!(%reason, "granted jobs that no worker took stay leased until their leases end");
                 }
             }
@@ -129,7 +129,7 @@ impl GrantDispatcher {
 /// An outcome on its way to its caller. Its jobs are released unless the caller takes them.
 pub(crate) struct UndeliveredGrant {
     outcome: Option<Outcome>,
-    unwanted: ReleaseScope,
+    release_scope: ReleaseScope,
     is_superseded: Arc<AtomicBool>,
     grants: Arc<GrantDispatcher>,
 }
@@ -150,18 +150,20 @@ impl Drop for UndeliveredGrant {
     fn drop(&mut self) {
         // If the claim was sent again, its sender gets the same jobs, and may have responded to its client already.
         if self.is_superseded.load(Ordering::Acquire) {
-            self.unwanted = ReleaseScope::Nothing;
+            self.release_scope = ReleaseScope::Nothing;
         }
-        if let Some(CommandReply::Claimed(jobs)) = self.outcome.take().and_then(|it| it.result.ok())
+        if let Some(CommandReply::Claimed(jobs)) =
+            self.outcome.take().and_then(|outcome| outcome.result.ok())
         {
-            if self.unwanted == ReleaseScope::Nothing {
+            if self.release_scope == ReleaseScope::Nothing {
                 // The repeated claim may be waiting. Its job was already granted, so no news of the job would wake it.
                 for grant in granted(&jobs) {
                     self.grants.waiting.wake_all_of(&grant.queue);
                 }
             }
-            self.grants
-                .release_unwanted(granted(&jobs).filter(|grant| self.unwanted.includes(grant)));
+            self.grants.release_unwanted(
+                granted(&jobs).filter(|grant| self.release_scope.includes(grant)),
+            );
         }
     }
 }
@@ -194,7 +196,7 @@ fn is_fresh(grant: &Grant) -> bool {
 }
 
 /// Whether a claim got no job at all.
-pub(super) fn is_nothing(outcome: &Outcome) -> bool {
+pub(super) fn has_no_jobs(outcome: &Outcome) -> bool {
     matches!(&outcome.result, Ok(CommandReply::Claimed(jobs)) if jobs.is_empty())
 }
 

@@ -73,7 +73,7 @@ const RANK_MAX: u8 = 100;
 /// The list of waiting claims on this node.
 #[derive(Debug, Default)]
 pub(crate) struct WaitingClaims {
-    line: Mutex<WaitList>,
+    wait_list: Mutex<WaitList>,
 }
 
 impl WaitingClaimNotifier for WaitingClaims {
@@ -110,7 +110,7 @@ impl StandbyClaims for WaitingClaims {
         let (_, caller) = line.waiting.get(&turn)?.standby.as_deref()?;
         // This claim could also take a job that an entry in flight adds for a higher rank, or for one that is about to return.
         let first = line.away.first().into_iter().chain(line.waiting.keys().next()).min();
-        let is_outranked = first.is_some_and(|it| it >> TURN_BITS < turn >> TURN_BITS);
+        let is_outranked = first.is_some_and(|number| number >> TURN_BITS < turn >> TURN_BITS);
         if is_outranked || caller.is_gone() {
             return None;
         }
@@ -127,9 +127,9 @@ impl WaitingClaims {
     /// Reserves a position at the end of the wait list. The claim isn't waiting yet.
     pub(crate) fn join(
         self: &Arc<Self>,
-        asked: &RankedClaim,
+        requested: &RankedClaim,
     ) -> Result<WaiterHandle, NotAppliedReason> {
-        let claim = &asked.with.claim;
+        let claim = &requested.with.claim;
         let is_too_wide =
             claim.queues.len().max(1) * claim.work_types.len().max(1) > CLAIM_KEYS_MAX;
         let mut line = self.lock();
@@ -138,10 +138,10 @@ impl WaitingClaims {
         }
         let turn = line.turn_for(&claim.worker);
         Ok(WaiterHandle {
-            line: Arc::clone(self),
-            turn: u64::from(RANK_MAX.saturating_sub(asked.rank)) << TURN_BITS | turn,
+            waiting_claims: Arc::clone(self),
+            turn: u64::from(RANK_MAX.saturating_sub(requested.rank)) << TURN_BITS | turn,
             keys: keys_of(claim),
-            able: Arc::new((claim.worker.clone(), asked.with.capacity.clone())),
+            capacity: Arc::new((claim.worker.clone(), requested.with.capacity.clone())),
             notify: Arc::new(Notify::new()),
             woken_by: None,
             is_served: false,
@@ -156,21 +156,21 @@ impl WaitingClaims {
     /// The number of claims on standby.
     #[cfg(test)]
     pub(crate) fn on_standby(&self) -> usize {
-        self.lock().waiting.values().filter(|it| it.standby.is_some()).count()
+        self.lock().waiting.values().filter(|waiter| waiter.standby.is_some()).count()
     }
 
     fn lock(&self) -> MutexGuard<'_, WaitList> {
-        self.line.lock().expect("nothing panics while the line is locked")
+        self.wait_list.lock().expect("nothing panics while the line is locked")
     }
 }
 
 /// One claim's entry in the wait list. Dropping it removes the entry and passes an unused wake-up on.
 #[derive(Debug)]
 pub(crate) struct WaiterHandle {
-    line: Arc<WaitingClaims>,
+    waiting_claims: Arc<WaitingClaims>,
     turn: WaitOrder,
     keys: Arc<[QueueAndTypeFilter]>,
-    able: WorkerCapacity,
+    capacity: WorkerCapacity,
     notify: Arc<Notify>,
     /// The job that woke the claim before it entered the wait list again, until the result of its search is known.
     woken_by: Option<ReadyJob>,
@@ -182,42 +182,42 @@ impl WaiterHandle {
     /// Joins the wait list, at its old position if it was there before. The caller must then search the queue and report the
     /// result.
     pub(crate) fn start_waiting(&mut self) {
-        let mut line = self.line.lock();
+        let mut line = self.waiting_claims.lock();
         if let Some(ready) = line.woken.remove(&self.turn)
             && let Some(before) = self.woken_by.replace(ready)
         {
             line.wake(&before);
         }
-        let (keys, able) = (Arc::clone(&self.keys), Arc::clone(&self.able));
+        let (keys, capacity) = (Arc::clone(&self.keys), Arc::clone(&self.capacity));
         line.enter(
             self.turn,
-            Waiter { keys, able, notify: Arc::clone(&self.notify), standby: None },
+            Waiter { keys, capacity, notify: Arc::clone(&self.notify), standby: None },
         );
     }
 
     /// Keeps waiting after a search that found nothing. That uses up the earlier wake-up, unless it was for a job that
     /// this worker has no free capacity for now, or the worker is reserved for another job.
-    pub(crate) fn stay(&mut self, is_kept_free: bool) {
+    pub(crate) fn keep_waiting(&mut self, is_kept_free: bool) {
         let is_left = |ready: &ReadyJob| is_kept_free || !ready.needs.is_empty();
         if let Some(ready) = self.woken_by.take().filter(is_left) {
-            self.line.lock().wake_after(&ready, self.turn + 1);
+            self.waiting_claims.lock().wake_after(&ready, self.turn + 1);
         }
     }
 
     /// Leaves the wait list, and passes on the wake-ups that were meant for this claim: the earlier wake-up, and any that
     /// came since.
-    pub(crate) fn stand_aside(&mut self) {
-        self.let_go(|_| false);
+    pub(crate) fn leave_and_pass_wake_ups(&mut self) {
+        self.leave(|_| false);
     }
 
     /// Leaves the wait list while the claim is proposed. New jobs then wake other claims.
-    pub(super) fn step_out(&self) {
-        self.line.lock().leave(self.turn);
+    pub(super) fn leave_while_proposing(&self) {
+        self.waiting_claims.lock().leave(self.turn);
     }
 
     /// Puts the claim on standby, or withdraws it. Leaving the wait list withdraws it, too.
     pub(super) fn set_standby(&self, standby: Option<(StandbyClaim, Caller)>) {
-        if let Some(waiter) = self.line.lock().waiting.get_mut(&self.turn) {
+        if let Some(waiter) = self.waiting_claims.lock().waiting.get_mut(&self.turn) {
             waiter.standby = standby.map(Box::new);
         }
     }
@@ -235,7 +235,7 @@ impl WaiterHandle {
     ) {
         let mut taken: Vec<_> = taken.collect();
         self.is_served = !taken.is_empty();
-        self.let_go(|ready| {
+        self.leave(|ready| {
             let spends = |taken: &(&QueueName, &WorkType)| {
                 *taken.0 == ready.queue && *taken.1 == ready.work_type
             };
@@ -245,8 +245,8 @@ impl WaiterHandle {
     }
 
     /// Leaves the wait list, and passes on each wake-up that isn't used up.
-    fn let_go(&mut self, mut is_spent: impl FnMut(&ReadyJob) -> bool) {
-        let mut line = self.line.lock();
+    fn leave(&mut self, mut is_spent: impl FnMut(&ReadyJob) -> bool) {
+        let mut line = self.waiting_claims.lock();
         line.leave(self.turn);
         line.away.remove(&self.turn);
         let since = line.woken.remove(&self.turn);
@@ -260,9 +260,9 @@ impl WaiterHandle {
 
 impl Drop for WaiterHandle {
     fn drop(&mut self) {
-        self.let_go(|_| false);
+        self.leave(|_| false);
         if !self.is_served {
-            self.line.lock().keep_turn(&self.able.0, self.turn);
+            self.waiting_claims.lock().keep_position(&self.capacity.0, self.turn);
         }
     }
 }
@@ -307,7 +307,7 @@ type WorkerCapacity = Arc<(WorkerId, Capacity)>;
 #[derive(Debug)]
 struct Waiter {
     keys: Arc<[QueueAndTypeFilter]>,
-    able: WorkerCapacity,
+    capacity: WorkerCapacity,
     notify: Arc<Notify>,
     standby: Option<Box<(StandbyClaim, Caller)>>,
 }
@@ -321,7 +321,7 @@ impl WaitList {
         })
     }
 
-    fn keep_turn(&mut self, worker: &WorkerId, turn: WaitOrder) {
+    fn keep_position(&mut self, worker: &WorkerId, turn: WaitOrder) {
         // Workers that are gone never fetch theirs.
         if self.kept_turns.len() >= KEPT_TURNS_MAX {
             self.kept_turns.clear();
@@ -336,11 +336,11 @@ impl WaitList {
         self.keys += claim.keys.len();
         for key in &*claim.keys {
             self.by_key.entry(key.clone()).or_default().insert(turn);
-            if !claim.able.1.is_empty() {
+            if !claim.capacity.1.is_empty() {
                 self.with_capacity_by_key.entry(key.clone()).or_default().insert(turn);
             }
         }
-        self.by_worker.entry(claim.able.0.clone()).or_default().insert(turn);
+        self.by_worker.entry(claim.capacity.0.clone()).or_default().insert(turn);
         self.waiting.insert(turn, claim);
     }
 
@@ -350,11 +350,11 @@ impl WaitList {
         self.keys -= left.keys.len();
         for key in &*left.keys {
             remove_from(&mut self.by_key, key, turn);
-            if !left.able.1.is_empty() {
+            if !left.capacity.1.is_empty() {
                 remove_from(&mut self.with_capacity_by_key, key, turn);
             }
         }
-        remove_from(&mut self.by_worker, &left.able.0, turn);
+        remove_from(&mut self.by_worker, &left.capacity.0, turn);
         Some(left)
     }
 
@@ -390,7 +390,7 @@ impl WaitList {
             return firsts.min().copied();
         }
         let has_enough = |turn: &&WaitOrder| {
-            self.waiting.get(turn).is_some_and(|claim| could_take(&claim.able.1, &ready.needs))
+            self.waiting.get(turn).is_some_and(|claim| could_take(&claim.capacity.1, &ready.needs))
         };
         let firsts = keys
             .iter()

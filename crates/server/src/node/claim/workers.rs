@@ -27,7 +27,7 @@ struct WorkerActivity {
     /// The time at which the worker's last claim ended, by this node's wall clock, ms.
     left_at_ms: u64,
     /// The worker's last claim.
-    asked: Option<Arc<RankedClaim>>,
+    last_claim: Option<Arc<RankedClaim>>,
 }
 
 impl WaitingWorkers {
@@ -36,12 +36,12 @@ impl WaitingWorkers {
     }
 
     /// Counts a claim as waiting until the returned value is dropped.
-    pub(super) fn enter(self: &Arc<Self>, asked: &Arc<RankedClaim>) -> WaitingWorkerGuard {
-        let worker = &asked.with.claim.worker;
+    pub(super) fn enter(self: &Arc<Self>, claim: &Arc<RankedClaim>) -> WaitingWorkerGuard {
+        let worker = &claim.with.claim.worker;
         let mut workers = self.lock();
         let seen = workers.entry(worker.clone()).or_default();
         seen.waiting += 1;
-        seen.asked = Some(Arc::clone(asked));
+        seen.last_claim = Some(Arc::clone(claim));
         WaitingWorkerGuard { workers: Arc::clone(self), worker: worker.clone() }
     }
 
@@ -56,14 +56,18 @@ impl WaitingWorkers {
     pub(crate) fn name_seen_at(&self, name: &WorkerId, now: WallMs) -> WallMs {
         let seen_at =
             |seen: &WorkerActivity| if seen.waiting > 0 { now } else { WallMs(seen.left_at_ms) };
-        self.lock().range(name.namesakes()).map(|(_, seen)| seen_at(seen)).max().unwrap_or_default()
+        self.lock()
+            .range(name.range_with_same_name())
+            .map(|(_, seen)| seen_at(seen))
+            .max()
+            .unwrap_or_default()
     }
 
     /// All remembered workers, by name.
     pub(crate) fn pollers(&self) -> Vec<PollingWorker> {
         let now_ms = self.clock.wall_ms();
         let workers = self.lock();
-        workers.iter().filter_map(|(worker, seen)| seen.shown(worker, now_ms)).collect()
+        workers.iter().filter_map(|(worker, seen)| seen.polling_worker(worker, now_ms)).collect()
     }
 
     fn leave(&self, worker: &WorkerId) {
@@ -85,19 +89,19 @@ impl WaitingWorkers {
 }
 
 impl WorkerActivity {
-    fn shown(&self, worker: &WorkerId, now_ms: u64) -> Option<PollingWorker> {
-        let asked = &self.asked.as_ref()?.with;
+    fn polling_worker(&self, worker: &WorkerId, now_ms: u64) -> Option<PollingWorker> {
+        let claim = &self.last_claim.as_ref()?.with;
         let is_waiting = self.waiting > 0;
         let ended_ms_ago = now_ms.saturating_sub(self.left_at_ms);
         Some(PollingWorker {
             worker: worker.clone(),
             is_waiting,
             asked_ms_ago: if is_waiting { 0 } else { ended_ms_ago },
-            queues: asked.claim.queues.clone(),
-            work_types: asked.claim.work_types.clone(),
-            capacity: asked.capacity.clone(),
-            labels: asked.claim.labels.clone(),
-            session: asked.claim.session,
+            queues: claim.claim.queues.clone(),
+            work_types: claim.claim.work_types.clone(),
+            capacity: claim.capacity.clone(),
+            labels: claim.claim.labels.clone(),
+            session: claim.claim.session,
         })
     }
 }

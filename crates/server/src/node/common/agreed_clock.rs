@@ -103,7 +103,7 @@ impl AgreedClock {
     }
 
     /// Notes that a log entry has this time, so it has come.
-    pub(crate) fn note_passed(&self, wall_ms: u64) {
+    pub(crate) fn record_passed(&self, wall_ms: u64) {
         self.basis().raise_to(Reading { wall_ms, monotonic_ms: self.machine.monotonic_ms() });
     }
 
@@ -245,7 +245,7 @@ mod tests {
         for other in [None, Some(-9 * HOUR_MS)] {
             let node = Fixture::boot(8 * HOUR_MS);
             node.hear(&[other, None]);
-            node.clock.note_passed(NOW_MS - 60_000);
+            node.clock.record_passed(NOW_MS - 60_000);
             node.pass(1_000);
             node.hear(&[other, None]);
 
@@ -282,7 +282,7 @@ mod tests {
     fn the_only_voter_follows_its_machine() {
         let node = Fixture::boot(0);
         node.hear(&[]);
-        node.clock.note_passed(NOW_MS + 60_000);
+        node.clock.record_passed(NOW_MS + 60_000);
         node.set(HOUR_MS);
 
         assert_eq!(node.error_ms(), HOUR_MS);

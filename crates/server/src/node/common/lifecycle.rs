@@ -42,8 +42,8 @@ impl Lifecycle {
     }
 
     /// Returns when the node has reached this phase or a later phase.
-    pub(crate) async fn reached(&self, wanted: Phase) {
-        let _ = self.phase.subscribe().wait_for(|phase| *phase >= wanted).await;
+    pub(crate) async fn reached(&self, target: Phase) {
+        let _ = self.phase.subscribe().wait_for(|phase| *phase >= target).await;
     }
 
     /// Advances to a later phase. Returns the phase before; `None` if the node had already reached

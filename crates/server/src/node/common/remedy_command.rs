@@ -53,8 +53,8 @@ impl fmt::Display for RemedyCommand {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (verb, options) = (self.verb, self.options.concat());
         let arguments: String =
-            self.arguments.iter().flat_map(|it| [" ".into(), shell_word(it)]).collect();
-        if self.arguments.iter().any(|it| it.starts_with('-')) {
+            self.arguments.iter().flat_map(|argument| [" ".into(), shell_word(argument)]).collect();
+        if self.arguments.iter().any(|argument| argument.starts_with('-')) {
             write!(f, "`queue {verb}{options} --{arguments}`")
         } else {
             write!(f, "`queue {verb}{arguments}{options}`")
@@ -63,7 +63,8 @@ impl fmt::Display for RemedyCommand {
 }
 
 fn shell_word(text: &str) -> Cow<'_, str> {
-    let is_plain = |it: char| it.is_ascii_alphanumeric() || "._-:/".contains(it);
+    let is_plain =
+        |character: char| character.is_ascii_alphanumeric() || "._-:/".contains(character);
     if !text.is_empty() && text.chars().all(is_plain) {
         return text.into();
     }
@@ -76,9 +77,10 @@ mod tests {
 
     #[test]
     fn values_become_neither_flags_nor_shell_syntax() {
-        let shown = |name, value| RemedyCommand::on("verb", name).option("--to", value).to_string();
-        assert_eq!(shown("n1", "h:1"), "`queue verb n1 --to h:1`");
-        assert_eq!(shown("--all", "-x"), "`queue verb --to=-x -- --all`");
-        assert_eq!(shown("it's $x", "[::1]:1"), r"`queue verb 'it'\''s $x' --to '[::1]:1'`");
+        let display =
+            |name, value| RemedyCommand::on("verb", name).option("--to", value).to_string();
+        assert_eq!(display("n1", "h:1"), "`queue verb n1 --to h:1`");
+        assert_eq!(display("--all", "-x"), "`queue verb --to=-x -- --all`");
+        assert_eq!(display("it's $x", "[::1]:1"), r"`queue verb 'it'\''s $x' --to '[::1]:1'`");
     }
 }

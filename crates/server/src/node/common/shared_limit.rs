@@ -69,9 +69,9 @@ impl SharedLimit {
     }
 
     /// Whether a caller leaves enough for others, or holds so little that it isn't the reason why the limit is exceeded.
-    pub(crate) fn has_room_for(&self, caller: CallerId) -> bool {
+    pub(crate) fn has_headroom_for(&self, caller: CallerId) -> bool {
         let usage = self.lock();
-        let held = usage.of(caller);
+        let held = usage.get(caller);
         let is_small = held <= self.max / (2 * HELD_PER_FREE) && usage.total / 2 <= self.max;
         held == 0 || is_small || self.leaves_headroom(caller, held, usage.total)
     }
@@ -94,13 +94,13 @@ impl SharedLimit {
 }
 
 impl Usage {
-    fn of(&self, caller: CallerId) -> usize {
+    fn get(&self, caller: CallerId) -> usize {
         self.by_caller.get(&caller).copied().unwrap_or(0)
     }
 
     fn replace(&mut self, caller: CallerId, old: usize, new: usize) {
         self.total = self.total - old + new;
-        match self.of(caller) - old + new {
+        match self.get(caller) - old + new {
             0 => self.by_caller.remove(&caller),
             held => self.by_caller.insert(caller, held),
         };
@@ -116,7 +116,7 @@ impl Allowance {
     pub(crate) fn grow_to(&mut self, amount: usize) -> bool {
         let mut usage = self.limit.lock();
         let (others, total) =
-            (usage.of(self.caller) - self.amount, usage.total - self.amount + amount);
+            (usage.get(self.caller) - self.amount, usage.total - self.amount + amount);
         let fits = others == 0 && total <= self.limit.max
             || self.limit.leaves_headroom(self.caller, others + amount, total);
         if fits {
@@ -169,6 +169,6 @@ mod tests {
     fn only_the_caller_that_exceeds_the_limit_is_beyond_it() {
         let limit = SharedLimit::new(512);
         let _held = [limit.force(CallerId(5), 600), limit.force(CallerId(6), 10)];
-        assert!(!limit.has_room_for(CallerId(5)) && limit.has_room_for(CallerId(6)));
+        assert!(!limit.has_headroom_for(CallerId(5)) && limit.has_headroom_for(CallerId(6)));
     }
 }

@@ -18,7 +18,7 @@ pub struct Event {
     /// proposed it; for any other, by this node's clock.
     pub at_ms: u64,
     /// The change that the event reports.
-    pub what: EventKind,
+    pub kind: EventKind,
 }
 
 /// The kinds of changes that events report.

@@ -126,9 +126,9 @@ impl EventFeed {
     }
 
     /// Records one event.
-    pub(in crate::node) fn record_one(&self, at_ms: u64, what: EventKind) {
+    pub(in crate::node) fn record_one(&self, at_ms: u64, kind: EventKind) {
         if self.is_recording() {
-            self.record([BufferedEvent { at_ms, what }]);
+            self.record([BufferedEvent { at_ms, kind }]);
         }
     }
 
@@ -217,14 +217,14 @@ impl EventListeners for EventFeed {
     fn on_jobs(&self, at: WallMs, transitions: Vec<Transition>) {
         let WallMs(at_ms) = at;
         let events = transitions.into_iter().map(EventKind::Job);
-        self.record(events.map(|what| BufferedEvent { at_ms, what }));
+        self.record(events.map(|kind| BufferedEvent { at_ms, kind }));
     }
 
     fn on_audit(&self, calls: Vec<(u64, Arc<AuditRecord>)>) {
         let oldest_first = calls.into_iter().rev();
         self.record(oldest_first.map(|(number, call)| {
             let WallMs(at_ms) = call.at;
-            BufferedEvent { at_ms, what: EventKind::Audit(number, call) }
+            BufferedEvent { at_ms, kind: EventKind::Audit(number, call) }
         }));
     }
 
@@ -245,12 +245,12 @@ impl Cursor {
     /// moved past unwanted events; see [`Cursor::position`].
     pub(super) async fn next(
         &mut self,
-        wanted: &(impl Fn(&EventKind) -> bool + Sync),
+        matches: &(impl Fn(&EventKind) -> bool + Sync),
     ) -> EventBatch {
         let mut looks = 0;
         loop {
             self.seen.borrow_and_update();
-            let taken = self.take(wanted);
+            let taken = self.take(matches);
             looks += 1;
             if taken.gap.is_some() || !taken.events.is_empty() {
                 return taken;
@@ -264,7 +264,7 @@ impl Cursor {
         }
     }
 
-    fn take(&mut self, wanted: &impl Fn(&EventKind) -> bool) -> EventBatch {
+    fn take(&mut self, is_match: &impl Fn(&EventKind) -> bool) -> EventBatch {
         let mut inner = self.events.lock();
         let mut taken = EventBatch { gap: self.gap.take(), ..EventBatch::default() };
         if let ResumePoint::Behind { first, missed } = inner.ring.after(self.next - 1) {
@@ -279,9 +279,9 @@ impl Cursor {
             else {
                 break;
             };
-            if matches!(kept.what, EventKind::Gap(_)) || wanted(&kept.what) {
-                let BufferedEvent { at_ms, what } = kept.clone();
-                taken.events.push(Event { id: self.events.id(self.next), at_ms, what });
+            if matches!(kept.kind, EventKind::Gap(_)) || is_match(&kept.kind) {
+                let BufferedEvent { at_ms, kind } = kept.clone();
+                taken.events.push(Event { id: self.events.id(self.next), at_ms, kind });
             }
             self.next += 1;
         }
@@ -290,7 +290,7 @@ impl Cursor {
             inner.count(gap.reason, gap.missed);
         }
         for event in &taken.events {
-            if let EventKind::Gap(Gap { reason, missed, .. }) = &event.what {
+            if let EventKind::Gap(Gap { reason, missed, .. }) = &event.kind {
                 inner.count(*reason, *missed);
             }
         }

@@ -39,12 +39,12 @@ impl Listener {
     /// (`Handle::end_waits`). Dropping the future only loses the events that it was about to return.
     pub async fn next(
         &mut self,
-        wanted: &(impl Fn(&EventKind) -> bool + Sync),
+        matches: &(impl Fn(&EventKind) -> bool + Sync),
     ) -> Option<Vec<Event>> {
         let EventBatch { gap, events, .. } = tokio::select! {
             biased;
             () = self.shared.lifecycle.reached(Phase::Draining) => return None,
-            taken = self.cursor.next(wanted) => taken,
+            taken = self.cursor.next(matches) => taken,
         };
         let gap = gap.map(|missing| self.gap_event(missing));
         Some(gap.into_iter().chain(events).collect())
@@ -56,9 +56,9 @@ impl Listener {
     }
 
     fn gap_event(&self, missing: MissedRange) -> Event {
-        let rev = self.shared.replica.look(Machine::rev);
+        let rev = self.shared.replica.read_machine(Machine::rev);
         let MissedRange { reason, after, until, missed } = missing;
         let gap = Gap { reason, after: Some(after), missed, rev };
-        Event { id: until, at_ms: self.shared.clock.wall_ms(), what: EventKind::Gap(gap) }
+        Event { id: until, at_ms: self.shared.clock.wall_ms(), kind: EventKind::Gap(gap) }
     }
 }

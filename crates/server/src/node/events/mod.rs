@@ -29,5 +29,5 @@ mod ring;
 pub use event::{Event, EventId, EventKind, Gap, GapReason, MemberChange};
 pub(super) use feed::EventFeed;
 pub use feed::{EventMetrics, KEPT_FOR};
-pub(super) use follow::{follow, of_leader, of_member};
+pub(super) use follow::{follow, leader_event, member_event};
 pub use listener::Listener;

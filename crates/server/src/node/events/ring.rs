@@ -19,7 +19,7 @@ pub(super) struct RingBuffer {
 #[derive(Debug, Clone)]
 pub(super) struct BufferedEvent {
     pub(super) at_ms: u64,
-    pub(super) what: EventKind,
+    pub(super) kind: EventKind,
 }
 
 /// The position at which a listener can continue after a certain number.
@@ -64,14 +64,14 @@ impl RingBuffer {
 
     /// The position at which to continue after this number.
     pub(super) fn after(&self, number: u64) -> ResumePoint {
-        let wanted = number.saturating_add(1);
-        if wanted > self.next() {
+        let next = number.saturating_add(1);
+        if next > self.next() {
             return ResumePoint::Unknown;
         }
-        if wanted >= self.first {
-            return ResumePoint::At(wanted);
+        if next >= self.first {
+            return ResumePoint::At(next);
         }
-        let missed = (wanted >= self.recorded_from).then(|| self.first - wanted);
+        let missed = (next >= self.recorded_from).then(|| self.first - next);
         ResumePoint::Behind { first: self.first, missed }
     }
 
@@ -94,7 +94,7 @@ mod tests {
             state: MemberState::Alive,
             incarnation: number,
         };
-        BufferedEvent { at_ms: number, what: EventKind::Host(host) }
+        BufferedEvent { at_ms: number, kind: EventKind::Host(host) }
     }
 
     fn ring(capacity: usize, events: u64) -> RingBuffer {

@@ -22,8 +22,8 @@ pub struct InsecureAccessReport {
 
 impl Handle {
     /// Notes a call from another machine, and whether a closed cluster would accept such calls.
-    pub fn note_caller(&self, address: IpAddr, has_token: bool, is_encrypted: bool) {
-        self.node().open_callers.note(address.to_canonical(), has_token, is_encrypted);
+    pub fn record_caller(&self, address: IpAddr, has_token: bool, is_encrypted: bool) {
+        self.node().open_callers.record(address.to_canonical(), has_token, is_encrypted);
     }
 
     /// Asks all servers whom a closed cluster would lock out.
@@ -34,9 +34,9 @@ impl Handle {
         lockout.restarted.extend(own.known_for_ms().map(|ms| (me.clone(), ms)));
         lockout.add(me, Ok(own.open_to()));
         let peers = &self.shared().peers;
-        let mut asked =
-            peers.ask_each(peers.all(), &Request::CallersSince.encode(), RESPONSE_TIMEOUT);
-        while let Some(Ok((peer, response))) = asked.join_next().await {
+        let mut requests =
+            peers.request_from_each(peers.all(), &Request::CallersSince.encode(), RESPONSE_TIMEOUT);
+        while let Some(Ok((peer, response))) = requests.join_next().await {
             let label = peer.label.clone();
             let open_to = match response {
                 Ok(Response::CallersSince { open_to, known_for_ms }) => {

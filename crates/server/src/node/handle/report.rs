@@ -27,32 +27,32 @@ const FITNESS_WITHIN: Duration = Duration::from_millis(500);
 impl Handle {
     /// The status of this node.
     pub fn status(&self) -> Status {
-        Status::of(self.node())
+        Status::from_node(self.node())
     }
 
     /// The metrics of this node.
     pub fn metrics(&self) -> Metrics {
-        Metrics::of(self.node())
+        Metrics::from_node(self.node())
     }
 
     /// The ages of jobs and of workers now.
     pub fn ages(&self) -> JobAndWorkerAges {
-        JobAndWorkerAges::of(self.node())
+        JobAndWorkerAges::from_node(self.node())
     }
 
     /// All problems that this node knows, the most urgent first.
-    pub fn troubles(&self) -> Vec<Problem> {
-        self.overview().troubles
+    pub fn problems(&self) -> Vec<Problem> {
+        self.overview().problems
     }
 
     /// The state of the cluster in two lines, and all problems that this node knows.
     pub fn overview(&self) -> Overview {
-        Overview::of(self.node(), &self.life.onsets)
+        Overview::new(self.node(), &self.shutdown_guard.start_times)
     }
 
     /// The problems with jobs, as if these were the only queues.
     pub fn problems_of_queues(&self, is_wanted: impl Fn(&QueueName) -> bool) -> Vec<Problem> {
-        Overview::problems_of_queues(self.node(), &self.life.onsets, is_wanted)
+        Overview::problems_of_queues(self.node(), &self.shutdown_guard.start_times, is_wanted)
     }
 
     /// The free disk space of this node and of the voters that respond, bytes, by their names.
@@ -61,9 +61,9 @@ impl Handle {
         let me = self.shared().replica.status().borrow().me.label.clone();
         let others = self.shared().peers.voters().into_iter();
         let others =
-            others.filter_map(|voter| Some((voter.label, health.of(voter.id)?.recent_report()?)));
+            others.filter_map(|voter| Some((voter.label, health.get(voter.id)?.recent_report()?)));
         let all = others.chain([(me, health.own())]);
-        all.filter_map(|(label, said)| Some((label, said.free_bytes?))).collect()
+        all.filter_map(|(label, report)| Some((label, report.free_bytes?))).collect()
     }
 
     /// The most that this node's next snapshot takes, and the length of its long payloads, bytes.
@@ -74,12 +74,12 @@ impl Handle {
 
     /// The lack of disk space that makes the cluster refuse adds, as far as this node knows.
     pub fn shortage(&self) -> Option<DiskShortage> {
-        DiskShortage::of(self.node())
+        DiskShortage::from_node(self.node())
     }
 
     /// The shortage of memory that makes the cluster refuse adds, as far as this node knows.
     pub fn memory_shortage(&self) -> Option<MemoryShortage> {
-        MemoryShortage::of(self.node())
+        MemoryShortage::from_node(self.node())
     }
 
     /// The shortage of disk or memory that makes the cluster refuse claims, as text for people.
@@ -93,15 +93,19 @@ impl Handle {
 
     /// This node's contact with the other voters.
     pub fn contact(&self) -> QuorumContact {
-        QuorumContact::of(self.node())
+        QuorumContact::from_node(self.node())
     }
 
     /// The leader's contact with the other voters. Returns this node's if no leader responds, or the leader's version is too
     /// old for the question.
     pub async fn contact_of_leader(&self) -> QuorumContact {
         if let Route::There { leader, .. } = self.node().routing.route() {
-            let asked = self.shared().peers.ask(&leader, Request::Contact.encode(), CONTACT_WITHIN);
-            if let Ok(Response::Contact(contact)) = asked.await
+            let request = self.shared().peers.send_request(
+                &leader,
+                Request::Contact.encode(),
+                CONTACT_WITHIN,
+            );
+            if let Ok(Response::Contact(contact)) = request.await
                 && contact.is_leader
             {
                 return contact;
@@ -114,10 +118,11 @@ impl Handle {
     /// too old for the question.
     pub(crate) async fn fitness_of_servers(&self) -> BTreeMap<String, ServerFitness> {
         let peers = &self.shared().peers;
-        let mut asked = peers.ask_each(peers.all(), &Request::Fitness.encode(), FITNESS_WITHIN);
+        let mut requests =
+            peers.request_from_each(peers.all(), &Request::Fitness.encode(), FITNESS_WITHIN);
         let me = self.shared().replica.status().borrow().me.label.clone();
-        let mut all = BTreeMap::from([(me, ServerFitness::of(self.node()))]);
-        while let Some(Ok((peer, response))) = asked.join_next().await {
+        let mut all = BTreeMap::from([(me, ServerFitness::from_node(self.node()))]);
+        while let Some(Ok((peer, response))) = requests.join_next().await {
             if let Ok(Response::Fitness(fitness)) = response {
                 all.insert(peer.label, fitness);
             }
@@ -144,8 +149,8 @@ impl Handle {
     }
 
     /// Notes that the server keeps a caller waiting. For a while, no silent worker then counts as gone.
-    pub fn note_busy(&self) {
-        self.node().suspect_workers.local_health.note_busy();
+    pub fn record_busy(&self) {
+        self.node().suspect_workers.local_health.record_busy();
     }
 
     /// Watches over the jobs that a worker holds now and claims later. Takes one of the slots for waiting heartbeats.
@@ -158,7 +163,7 @@ impl Handle {
         worker: &WorkerId,
         end: Arc<OnceLock<DisconnectReason>>,
     ) -> Result<LeaseWatch, Unavailable> {
-        self.must_run()?;
+        self.require_running()?;
         let (node, slots) = (self.node(), self.node().requests.admission().limits().heartbeats);
         let watch = LeaseWatch::begin(&node.shared, &node.suspect_workers, worker, slots, end);
         watch.map_err(Unavailable::NotApplied)

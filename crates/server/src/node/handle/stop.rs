@@ -18,7 +18,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 impl Handle {
     /// Hands the leadership to another voter. `false` if this node doesn't lead, or if no voter took over within
     /// `timeout`. In the second case this node may still lead.
-    pub async fn hand_over(&self, timeout: Duration) -> bool {
+    pub async fn transfer_leadership(&self, timeout: Duration) -> bool {
         self.node().hand_over.to_best_voter(timeout, &mut BTreeSet::new()).await
     }
 
@@ -26,7 +26,7 @@ impl Handle {
     /// The node serves requests as before, afterwards through the new leader.
     pub async fn leave(&self) {
         if self.shared().lifecycle.advance(Phase::Leaving).is_some() {
-            self.hand_over_at_last(HAND_OVER_ATTEMPTS).await;
+            self.transfer_leadership_at_last(HAND_OVER_ATTEMPTS).await;
         }
     }
 
@@ -37,7 +37,7 @@ impl Handle {
     }
 
     /// Whether long polls may still wait on this node; see [`Handle::end_waits`].
-    pub fn lets_wait(&self) -> bool {
+    pub fn allows_long_polls(&self) -> bool {
         self.shared().lifecycle.phase() < Phase::Draining
     }
 
@@ -56,18 +56,18 @@ impl Handle {
         let drained_by = Instant::now() + DRAIN_TIMEOUT;
         // After `leave`, this node may have been elected again. Then it tries only once more.
         let attempts = if before == Phase::Running { HAND_OVER_ATTEMPTS } else { 1 };
-        self.hand_over_at_last(attempts).await;
+        self.transfer_leadership_at_last(attempts).await;
         if let Some(gossip) = &node.gossip {
             gossip.leave().await;
         }
         if timeout_at(drained_by, node.requests.admission().drained()).await.is_err() {
             tracing::warn!("stopping although some requests have no response yet");
         }
-        shut(node).await;
+        stop_immediately(node).await;
     }
 
     /// Hands the leadership over, if this node leads and there is another voter.
-    async fn hand_over_at_last(&self, attempts: u32) {
+    async fn transfer_leadership_at_last(&self, attempts: u32) {
         let node = self.node();
         let mut route = node.routing.route();
         let mut in_vain = BTreeSet::new();
@@ -85,7 +85,7 @@ impl Handle {
 }
 
 /// Stops gossip, the replica and all tasks at once.
-pub(super) async fn shut(node: &Node) {
+pub(super) async fn stop_immediately(node: &Node) {
     node.shared.lifecycle.advance(Phase::Stopped);
     node.requests.close();
     if let Some(gossip) = &node.gossip {

@@ -73,7 +73,7 @@ impl Handle {
         let payloads = &self.node().payloads;
         payloads.repair_known().await;
         let (_, mut jobs) = payloads.store().unrepaired(usize::MAX);
-        jobs.retain(|job| !self.shared().replica.look(|machine| machine.has_ended(job)));
+        jobs.retain(|job| !self.shared().replica.read_machine(|machine| machine.has_ended(job)));
         (jobs.len(), jobs.into_iter().take(most).collect())
     }
 }
@@ -93,9 +93,9 @@ impl Handle {
     /// The jobs that left the state last, latest first.
     pub async fn archived_history(
         &self,
-        wanted: ArchiveQuery,
+        query: ArchiveQuery,
     ) -> Result<Vec<JobView>, ArchiveUnavailable> {
-        self.node().archive.read(move |archive| archive.history(&wanted)).await
+        self.node().archive.read(move |archive| archive.history(&query)).await
     }
 
     /// Takes a step of a search in this node's archive.
@@ -118,7 +118,7 @@ impl Handle {
         others.retain(|peer| !unsearched.contains(&peer.label));
         let limit = search.limit;
         let request = Request::SearchArchive(Box::new(search.clone())).encode();
-        let asked = peers.ask_each(others, &request, PEER_SEARCH_TIMEOUT);
+        let requests = peers.request_from_each(others, &request, PEER_SEARCH_TIMEOUT);
 
         let mut pages = Vec::new();
         let own_label = self.status().raft.me.label;
@@ -128,7 +128,7 @@ impl Handle {
                 Err(_) => unsearched.push(own_label),
             }
         }
-        for (peer, response) in asked.join_all().await {
+        for (peer, response) in requests.join_all().await {
             match response {
                 Ok(Response::Archived(page)) => pages.push(page),
                 _ => unsearched.push(peer.label),
@@ -198,12 +198,12 @@ impl Handle {
             *last.silent_voters() = silent;
             bytes
         };
-        let backup = Backup::of(frozen.value, store, repair, on_damage, slot, runtime);
+        let backup = Backup::new(frozen.value, store, repair, on_damage, slot, runtime);
 
         let health = Arc::clone(&self.node().health);
         let replica = self.shared().replica.clone();
         let needs_memory = move || {
-            let weight = replica.look(|machine| machine.state().weight());
+            let weight = replica.read_machine(|machine| machine.state().weight());
             health.memory().must_free_copy(copy_weight, weight)
         };
         self.shared().lifecycle.spawn_until_stopped(backup.abort_if_paused(needs_memory));

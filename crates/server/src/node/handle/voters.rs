@@ -35,7 +35,7 @@ impl Handle {
         wait: Duration,
         hold: Duration,
     ) -> Result<ChangeState, Unavailable> {
-        self.must_run()?;
+        self.require_running()?;
         let node = self.node();
         let routing = &node.routing;
         let wait_until = Instant::now() + wait;
@@ -50,7 +50,10 @@ impl Handle {
                 Route::There { .. } => {
                     let request =
                         Request::ChangeVoters { change: change.clone(), wait_ms: whole_ms(left) };
-                    match routing.ask(&route, &request, left + RESPONSE_MARGIN).await {
+                    match routing
+                        .request_from_leader(&route, &request, left + RESPONSE_MARGIN)
+                        .await
+                    {
                         Ok(Response::VotersChanged(state)) => Ok(state),
                         Ok(_) => Err(AttemptError::NotProposed),
                         Err(attempt_error) => Err(attempt_error),
@@ -62,19 +65,19 @@ impl Handle {
                 // it.
                 Ok(ChangeState::Ended(Err(
                     ChangeError::NotLeader { .. } | ChangeError::Stopped,
-                ))) => retry.note(AttemptError::Unknown)?,
+                ))) => retry.record(AttemptError::Unknown)?,
                 Ok(ChangeState::Underway(progress)) if Instant::now() < wait_until => {
                     seen = Some(ChangeState::Underway(progress));
                 }
                 Ok(state) => return Ok(state),
-                Err(attempt_error) => retry.note(attempt_error)?,
+                Err(attempt_error) => retry.record(attempt_error)?,
             }
             if Instant::now() >= deadline {
                 break;
             }
             backoff.pause(routing, &route).await;
         }
-        seen.ok_or_else(|| node.requests.give_up(retry))
+        seen.ok_or_else(|| node.requests.timeout_error(retry))
     }
 
     /// Makes the leader hand the leadership over to the voter `to`. `true` if that voter already led.
@@ -87,7 +90,7 @@ impl Handle {
         to: &str,
         hold: Duration,
     ) -> Result<Result<bool, ChangeError>, Unavailable> {
-        self.must_run()?;
+        self.require_running()?;
         let node = self.node();
         let routing = &node.routing;
         let deadline = Instant::now() + hold.max(TRANSFER_TIMEOUT);
@@ -102,9 +105,12 @@ impl Handle {
                 Route::Nowhere => Err(AttemptError::NotProposed),
                 Route::Here { .. } => Ok(node.hand_over.to_voter(to).await),
                 Route::There { .. } => {
-                    let request = Request::HandOver { to: to.to_owned() };
-                    match routing.ask(&route, &request, TRANSFER_TIMEOUT + RESPONSE_MARGIN).await {
-                        Ok(Response::HandedOver(handed)) => Ok(handed),
+                    let request = Request::TransferLeadership { to: to.to_owned() };
+                    match routing
+                        .request_from_leader(&route, &request, TRANSFER_TIMEOUT + RESPONSE_MARGIN)
+                        .await
+                    {
+                        Ok(Response::LeadershipTransferred(handed)) => Ok(handed),
                         Ok(_) => Err(AttemptError::NotProposed),
                         Err(attempt_error) => Err(attempt_error),
                     }
@@ -112,29 +118,32 @@ impl Handle {
             };
             match handed {
                 // The new leader isn't known on this node yet.
-                Ok(Ok(())) => retry.note(AttemptError::Unknown)?,
+                Ok(Ok(())) => retry.record(AttemptError::Unknown)?,
                 Ok(Err(ChangeError::NotLeader { .. })) => {}
                 Ok(Err(refused)) => return Ok(Err(refused)),
-                Err(attempt_error) => retry.note(attempt_error)?,
+                Err(attempt_error) => retry.record(attempt_error)?,
             }
             if Instant::now() >= deadline {
                 break;
             }
             backoff.pause(routing, &route).await;
         }
-        Err(node.requests.give_up(retry))
+        Err(node.requests.timeout_error(retry))
     }
 
     /// Makes this node the leader. A live leader hands over to it; without a leader, it stands for election.
     ///
     /// # Errors
     /// Like [`Handle::transfer`].
-    pub async fn stand(&self, hold: Duration) -> Result<Result<bool, ChangeError>, Unavailable> {
-        self.must_run()?;
+    pub async fn become_leader(
+        &self,
+        hold: Duration,
+    ) -> Result<Result<bool, ChangeError>, Unavailable> {
+        self.require_running()?;
         let node = self.node();
         let me = self.status().raft.me.label;
         if node.routing.route() == Route::Nowhere {
-            node.shared.replica.stand().await;
+            node.shared.replica.start_election().await;
         }
         self.transfer(&me, hold).await
     }
@@ -143,8 +152,9 @@ impl Handle {
     pub async fn disk_shortage_of_learner(&self, label: &str) -> Option<DiskShortage> {
         let node = self.node();
         let mut learners = node.shared.replica.status_now().learners.into_iter();
-        let space = node.health.ask_disk_space(&learners.find(|it| it.label == label)?).await?;
-        DiskShortage::of_voter(label, space, node.health.footprint())
+        let space =
+            node.health.query_disk_space(&learners.find(|peer| peer.label == label)?).await?;
+        DiskShortage::from_voter(label, space, node.health.footprint())
     }
 
     /// The voters that haven't kept up for some seconds, possibly including this node. Each node finds them by

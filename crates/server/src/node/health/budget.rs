@@ -97,7 +97,7 @@ impl VoterDiskSpace {
     }
 
     /// The free space that the voter needs to accept new jobs, beside the files that it has now, bytes.
-    pub(crate) fn wanted_bytes(&self, state: DiskFootprint) -> u64 {
+    pub(crate) fn required_free_bytes(&self, state: DiskFootprint) -> u64 {
         let own_bytes = self.total_bytes.saturating_sub(self.free_bytes);
         let least_bytes = self.reserve_bytes.min(RESERVE_BYTES_USED) / 2 + state.snapshot_bytes;
         self.needed_bytes(state).saturating_sub(own_bytes).max(least_bytes)
@@ -118,17 +118,18 @@ pub(crate) struct DiskBudget(Arc<[(Peer, VoterDiskSpace)]>);
 impl DiskBudget {
     /// Chooses among the voters that respond, each with its disk if that is known. Voters whose disks others have filled only count
     /// if one of them leads, or if a majority of all `voters` needs them.
-    pub(super) fn of(
+    pub(super) fn new(
         answering: Vec<(Peer, Option<VoterDiskSpace>)>,
         voters: usize,
         leader: Option<&Peer>,
     ) -> Self {
         let count = answering.len();
-        let known = answering.into_iter().filter_map(|(voter, room)| Some((voter, room?)));
+        let known =
+            answering.into_iter().filter_map(|(voter, disk_space)| Some((voter, disk_space?)));
         let (mut crowded, mut counted): (Vec<_>, Vec<_>) =
-            known.partition(|(voter, room)| room.is_crowded() && leader != Some(voter));
+            known.partition(|(voter, disk_space)| disk_space.is_crowded() && leader != Some(voter));
         let lacking = (voters / 2 + 1).saturating_sub(count - crowded.len());
-        crowded.sort_by_key(|(_, room)| std::cmp::Reverse(room.free_bytes));
+        crowded.sort_by_key(|(_, disk_space)| std::cmp::Reverse(disk_space.free_bytes));
         counted.extend(crowded.into_iter().take(lacking));
         // Of voters that are equally short, the leader is named.
         counted.sort_by_key(|(voter, _)| leader == Some(voter));
@@ -137,14 +138,18 @@ impl DiskBudget {
 
     /// The step of the cluster with this state, and with `more_bytes` on their way into it.
     pub(crate) fn pressure(&self, state: DiskFootprint, more_bytes: u64) -> Pressure {
-        self.0.iter().map(|(_, room)| room.pressure(state, more_bytes)).max().unwrap_or_default()
+        self.0
+            .iter()
+            .map(|(_, disk_space)| disk_space.pressure(state, more_bytes))
+            .max()
+            .unwrap_or_default()
     }
 
     /// The voters that make the cluster refuse new jobs, the shortest last.
     pub(crate) fn short(&self, state: DiskFootprint) -> Vec<(Peer, VoterDiskSpace)> {
         let mut short = self.0.to_vec();
-        short.retain(|(_, room)| room.pressure(state, 0) >= Pressure::NoAdds);
-        short.sort_by_key(|(_, room)| room.pressure(state, 0));
+        short.retain(|(_, disk_space)| disk_space.pressure(state, 0) >= Pressure::NoAdds);
+        short.sort_by_key(|(_, disk_space)| disk_space.pressure(state, 0));
         short
     }
 }
@@ -220,7 +225,7 @@ mod tests {
         for (free_mb, payload_mb) in [(900, 607), (900, 608), (138, 607), (138, 608), (137, 0)] {
             let (disk, state) = (disk(free_mb, 1600), state(10, payload_mb));
             let is_short = disk.pressure(state, 0) >= Pressure::NoAdds;
-            assert_eq!(disk.wanted_bytes(state) > disk.free_bytes, is_short);
+            assert_eq!(disk.required_free_bytes(state) > disk.free_bytes, is_short);
         }
     }
 
@@ -229,7 +234,7 @@ mod tests {
         let peer = |id| Peer { id, ..Peer::default() };
         let short = |disks: &[VoterDiskSpace], leader| {
             let answering = (1..).zip(disks).map(|(id, disk)| (peer(id), Some(*disk))).collect();
-            let budget = DiskBudget::of(answering, 3, Some(&peer(leader)));
+            let budget = DiskBudget::new(answering, 3, Some(&peer(leader)));
             budget.short(state(0, 200)).iter().map(|(voter, _)| voter.id).collect::<Vec<_>>()
         };
         let (large, small) = (disk(5000, 5200), disk(400, 600));

@@ -86,7 +86,7 @@ pub(crate) struct DiskMonitor {
 
 #[derive(Debug, Clone, Copy)]
 struct DiskMeasurement {
-    room: raft::DiskSpace,
+    disk_space: raft::DiskSpace,
     archive_bytes: u64,
     /// The space that the output of jobs takes.
     logs_bytes: u64,
@@ -125,17 +125,17 @@ impl DiskMonitor {
 
     /// The free space at the last measurement; `None` before the first.
     pub(crate) fn free_bytes(&self) -> Option<u64> {
-        self.measured().map(|measured| measured.room.free_bytes)
+        self.measured().map(|measured| measured.disk_space.free_bytes)
     }
 
     /// The disk space at the last measurement; `None` before the first. The archive counts as the node's own, because it can be
     /// deleted. The output of jobs counts as free space, because it is deleted as soon as the space is needed.
-    pub(crate) fn room(&self) -> Option<VoterDiskSpace> {
-        let DiskMeasurement { room, archive_bytes, logs_bytes, lacks_files, .. } =
+    pub(crate) fn disk_space(&self) -> Option<VoterDiskSpace> {
+        let DiskMeasurement { disk_space, archive_bytes, logs_bytes, lacks_files, .. } =
             (*self.measured())?;
         Some(VoterDiskSpace {
-            free_bytes: room.free_bytes + logs_bytes,
-            total_bytes: room.total_bytes + archive_bytes + logs_bytes,
+            free_bytes: disk_space.free_bytes + logs_bytes,
+            total_bytes: disk_space.total_bytes + archive_bytes + logs_bytes,
             reserve_bytes: self.reserve_bytes,
             lacks_files,
             is_stalled: self.is_stalled.load(Ordering::Relaxed),
@@ -154,7 +154,7 @@ impl DiskMonitor {
     }
 
     /// Measures the disk. If it doesn't respond, the last known values stay.
-    pub(crate) async fn look(self: &Arc<Self>) -> io::Result<()> {
+    pub(crate) async fn measure_now(self: &Arc<Self>) -> io::Result<()> {
         match (self.reserve_bytes, self.is_threaded) {
             (0, _) => Ok(()),
             (_, false) => self.measure(),
@@ -170,17 +170,19 @@ impl DiskMonitor {
         let (archive_bytes, logs_bytes) = (self.archive.disk_bytes(), self.logs.disk_bytes());
         let logs_files = self.logs.files();
         self.counts.measure(|| self.space.free_bytes(&self.directory))?;
-        let room = self.counts.space();
-        let inodes =
-            self.space.free_inodes(&self.directory).map(|it| it.saturating_add(logs_files));
-        let lacks_inodes = inodes.is_some_and(|it| it < INODES_MIN);
+        let disk_space = self.counts.space();
+        let inodes = self
+            .space
+            .free_inodes(&self.directory)
+            .map(|free_inodes| free_inodes.saturating_add(logs_files));
+        let lacks_inodes = inodes.is_some_and(|inodes| inodes < INODES_MIN);
         let lacks_files = match (lacks_inodes, self.counts.open_files() >= self.open_files_max) {
             (true, _) => Some(InodesOrDescriptors::Inodes),
             (false, true) => Some(InodesOrDescriptors::Descriptors),
             (false, false) => None,
         };
-        *self.measured() = room.map(|room| DiskMeasurement {
-            room,
+        *self.measured() = disk_space.map(|disk_space| DiskMeasurement {
+            disk_space,
             archive_bytes,
             logs_bytes,
             are_logs_counted,
@@ -194,22 +196,24 @@ impl DiskMonitor {
     /// the archive, if that is the only way to get some.
     pub(crate) async fn watch_while<T>(self: &Arc<Self>, opening: impl Future<Output = T>) -> T {
         // The directory may not exist yet.
-        drop(self.look().await);
+        drop(self.measure_now().await);
         let opened = tokio::select! { biased;
             opened = opening => opened,
             never = self.watch_opening() => match never {},
         };
-        drop(self.look().await);
+        drop(self.measure_now().await);
         opened
     }
 
     async fn watch_opening(self: &Arc<Self>) -> std::convert::Infallible {
         loop {
             sleep(FAST_CHECK_INTERVAL).await;
-            drop(self.look().await);
+            drop(self.measure_now().await);
             // With open files, the replica has the directory to itself.
             let measured = self.measured().filter(|_| self.counts.open_files() > 0);
-            if let Some(full) = measured.filter(|it| it.room.beyond(0) == 0) {
+            if let Some(full) =
+                measured.filter(|disk_measurement| disk_measurement.disk_space.beyond(0) == 0)
+            {
                 self.logs.allow(LogAllowance::default());
                 self.logs.start();
                 if full.logs_bytes == 0
@@ -226,7 +230,7 @@ impl DiskMonitor {
     /// space, the output shrinks first, and the archive is deleted last.
     fn keep_archive_out(&self, state: DiskFootprint) {
         let (Some(with), Some(DiskMeasurement { archive_bytes, inodes, are_logs_counted, .. })) =
-            (self.room(), *self.measured())
+            (self.disk_space(), *self.measured())
         else {
             return;
         };
@@ -261,7 +265,7 @@ pub(super) async fn watch(health: Arc<HealthMonitor>, replica: Replica<Machine>)
     let (mut was_short, mut was_readable) = (false, true);
     loop {
         disk.is_stalled.store(replica.is_stalled(), Ordering::Relaxed);
-        let looked = disk.look().await;
+        let looked = disk.measure_now().await;
         if let Err(error) = &looked
             && was_readable
         {
@@ -271,13 +275,13 @@ pub(super) async fn watch(health: Arc<HealthMonitor>, replica: Replica<Machine>)
         health.update_budget();
         disk.keep_archive_out(health.footprint());
         let pressure = health.own_disk_pressure();
-        if disk.room().is_some_and(|room| room.lacks_files.is_some()) {
+        if disk.disk_space().is_some_and(|disk_space| disk_space.lacks_files.is_some()) {
             replica.reclaim_space();
         }
         match (was_short, pressure >= Pressure::NoAdds) {
             (false, true) => {
                 let (free_bytes, wanted_bytes) = (disk.free_bytes(), health.own().wanted_bytes);
-                let lacks = disk.room().and_then(|room| room.lacks_files);
+                let lacks = disk.disk_space().and_then(|disk_space| disk_space.lacks_files);
                 tracing::warn!(
                     free_bytes,
                     wanted_bytes,
@@ -328,8 +332,8 @@ mod tests {
             NoArchive.find(id)
         }
 
-        fn history(&self, wanted: &ArchiveQuery) -> Result<Vec<JobView>, ArchiveUnavailable> {
-            NoArchive.history(wanted)
+        fn history(&self, query: &ArchiveQuery) -> Result<Vec<JobView>, ArchiveUnavailable> {
+            NoArchive.history(query)
         }
 
         fn status(&self) -> ArchiveStatus {
@@ -364,12 +368,15 @@ mod tests {
     async fn a_look_that_fails_keeps_what_was_known() {
         let space = Arc::new(FakeDisk(Mutex::new(Some((5, INODES_MIN - 1)))));
         let disk = disk(&space, Arc::new(NoArchive));
-        assert_eq!(disk.room(), None);
-        disk.look().await.unwrap();
+        assert_eq!(disk.disk_space(), None);
+        disk.measure_now().await.unwrap();
         *space.0.lock().unwrap() = None;
-        assert!(disk.look().await.is_err());
-        let room = disk.room().unwrap();
-        assert_eq!((room.free_bytes, room.lacks_files), (5, Some(InodesOrDescriptors::Inodes)));
+        assert!(disk.measure_now().await.is_err());
+        let disk_space = disk.disk_space().unwrap();
+        assert_eq!(
+            (disk_space.free_bytes, disk_space.lacks_files),
+            (5, Some(InodesOrDescriptors::Inodes))
+        );
     }
 
     #[tokio::test]
@@ -377,8 +384,8 @@ mod tests {
         let (space, archive) =
             (FakeDisk(Mutex::new(Some((1500 * MB, 999)))), Arc::new(FakeArchive::default()));
         let disk = disk(&Arc::new(space), Arc::clone(&archive) as _);
-        disk.look().await.unwrap();
-        let told = |payload_mb: u64| {
+        disk.measure_now().await.unwrap();
+        let report_of = |payload_mb: u64| {
             disk.keep_archive_out(DiskFootprint {
                 reserved_bytes: 0,
                 drained_bytes: 0,
@@ -388,7 +395,7 @@ mod tests {
             *archive.0.lock().unwrap()
         };
         let expected = [(650, false), (1, false), (0, true), (0, false), (0, true)];
-        assert_eq!([0, 649, 651, 1000, 1460].map(told), expected);
+        assert_eq!([0, 649, 651, 1000, 1460].map(report_of), expected);
     }
 
     #[test]

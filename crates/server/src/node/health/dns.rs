@@ -46,7 +46,7 @@ struct DebouncedProblem {
 
 impl DebouncedProblem {
     /// Takes the result of a check. Returns whether the problem has begun or ended.
-    fn note(&mut self, found: Option<LookupStatus>) -> bool {
+    fn update(&mut self, found: Option<LookupStatus>) -> bool {
         let agrees = found.is_some() == self.reported.is_some();
         self.contradicted += 1;
         let flips = !agrees && self.contradicted >= CHECKS_IN_A_ROW;
@@ -64,7 +64,7 @@ impl DnsMonitor {
     }
 
     /// The same for another node.
-    pub(crate) fn of(&self, peer: PeerId) -> Option<LookupStatus> {
+    pub(crate) fn get(&self, peer: PeerId) -> Option<LookupStatus> {
         let (at, lookup) = self.lock().others.get(&peer).cloned()?;
         (at.elapsed() < REPORT_TTL).then_some(lookup)
     }
@@ -72,7 +72,7 @@ impl DnsMonitor {
     fn check(&self, found: Option<LookupStatus>) {
         let mut reports = self.lock();
         reports.others.retain(|_, (at, _)| at.elapsed() < REPORT_TTL);
-        if !reports.own.note(found) {
+        if !reports.own.update(found) {
             return;
         }
         if let Some(LookupStatus { name, took_ms, error }) = reports.own.reported.clone() {
@@ -104,14 +104,14 @@ pub(super) async fn watch(health: Arc<HealthMonitor>, me: Peer, cache: AddressCa
     loop {
         sleep(CHECK_INTERVAL).await;
         let peers = health.peers.all();
-        let responds = |peer: &Peer| health.of(peer.id).is_some_and(|it| !it.is_silent());
+        let responds = |peer: &Peer| health.get(peer.id).is_some_and(|record| !record.is_silent());
         let lookups = peers.iter().map(|peer| (cache.status(&peer.address), responds(peer)));
         monitor.check(bad_lookup(lookups.collect()));
         if peers.iter().chain([&me]).all(|peer| peer.address.parse::<SocketAddr>().is_ok()) {
             continue;
         }
-        let mut asked = health.peers.ask_each(peers, &request, RESPONSE_TIMEOUT);
-        while let Some(Ok((peer, response))) = asked.join_next().await {
+        let mut requests = health.peers.request_from_each(peers, &request, RESPONSE_TIMEOUT);
+        while let Some(Ok((peer, response))) = requests.join_next().await {
             match response {
                 Ok(Response::Dns(Some(lookup))) => {
                     monitor.lock().others.insert(peer.id, (Instant::now(), lookup));
@@ -149,7 +149,7 @@ mod tests {
         let mut problem = DebouncedProblem::default();
         let mut after = |checks: u32, is_bad: bool| {
             for _ in 0..checks {
-                problem.note(is_bad.then(|| lookup(SLOW_MS, None)));
+                problem.update(is_bad.then(|| lookup(SLOW_MS, None)));
             }
             problem.reported.is_some()
         };

@@ -67,11 +67,12 @@ impl GossipMonitor {
     fn unreachable_by_udp(&self) -> Vec<String> {
         let members = self.gossip.members();
         let is_heard = |label: &str| {
-            members.iter().any(|it| it.name == label && it.state != MemberState::Down)
+            members.iter().any(|member| member.name == label && member.state != MemberState::Down)
         };
         let voters = self.health.peers.voters().into_iter();
-        let responses = voters
-            .filter(|peer| self.health.of(peer.id).is_some_and(|it| it.recent_report().is_some()));
+        let responses = voters.filter(|peer| {
+            self.health.get(peer.id).is_some_and(|record| record.recent_report().is_some())
+        });
         responses.map(|peer| peer.label).filter(|label| !is_heard(label)).collect()
     }
 }

@@ -72,7 +72,7 @@ impl InsecureCallers {
     }
 
     /// Notes a call from a machine.
-    pub(crate) fn note(&self, address: IpAddr, has_token: bool, is_encrypted: bool) {
+    pub(crate) fn record(&self, address: IpAddr, has_token: bool, is_encrypted: bool) {
         if has_token && is_encrypted {
             return;
         }
@@ -121,14 +121,20 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_machine_is_listed_for_a_day_after_its_last_open_call() {
         let callers = InsecureCallers::new(true, true);
-        callers.note(address(1), false, true);
-        callers.note(address(2), true, false);
-        callers.note(address(3), true, true);
-        let listed = || callers.recent().iter().map(|it| it.address).collect::<Vec<_>>();
+        callers.record(address(1), false, true);
+        callers.record(address(2), true, false);
+        callers.record(address(3), true, true);
+        let listed = || {
+            callers
+                .recent()
+                .iter()
+                .map(|insecure_caller| insecure_caller.address)
+                .collect::<Vec<_>>()
+        };
         assert_eq!(listed(), [address(1), address(2)]);
         tokio::time::advance(REMEMBERED_FOR / 2).await;
-        callers.note(address(1), true, true);
-        callers.note(address(2), true, false);
+        callers.record(address(1), true, true);
+        callers.record(address(2), true, false);
         tokio::time::advance(REMEMBERED_FOR / 2).await;
         assert_eq!(listed(), [address(2)]);
         tokio::time::advance(REMEMBERED_FOR).await;
@@ -149,7 +155,7 @@ mod tests {
     async fn strangers_use_up_no_memory() {
         let callers = InsecureCallers::new(true, true);
         for number in 0..1_000 {
-            callers.note(address(number), false, false);
+            callers.record(address(number), false, false);
             tokio::time::advance(Duration::from_millis(1)).await;
         }
         let listed = callers.recent();

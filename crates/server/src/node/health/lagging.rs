@@ -27,7 +27,7 @@ pub struct LaggingVoter {
     /// The reason, for people: a sentence without its full stop.
     pub reason: String,
     /// The fix, for people: nearly always a command, in backticks.
-    pub mend: String,
+    pub remedy: String,
     /// Whether the voter runs, but has another cluster key than this node, or none.
     pub has_other_key: bool,
     /// The snapshot that the voter is catching up from.
@@ -55,7 +55,8 @@ impl LaggingVoterDetector {
     /// whether or not it leads. Sends no requests.
     pub(crate) fn voters(&self) -> Vec<LaggingVoter> {
         let lagging = self.unexplained();
-        let namesake = self.replica.namesake().map(|namesake| a_namesake(&namesake));
+        let namesake =
+            self.replica.peer_with_same_label().map(|namesake| duplicate_label_problem(&namesake));
         lagging.iter().map(|lagging| self.explain(lagging)).chain(namesake).collect()
     }
 
@@ -63,9 +64,9 @@ impl LaggingVoterDetector {
     /// `None` means that there is no majority now, or that this node isn't in a cluster.
     pub(crate) fn to_spare(&self) -> Option<usize> {
         let voters = self.replica.status().borrow().voters.clone();
-        let lagging = self.lagging().into_iter().map(|it| it.voter);
+        let lagging = self.lagging().into_iter().map(|lag| lag.voter);
         let out: BTreeSet<_> =
-            lagging.chain(self.health.replicas().unfit()).map(|it| it.id).collect();
+            lagging.chain(self.health.replicas().unfit()).map(|peer| peer.id).collect();
         to_spare(voters.len(), voters.iter().filter(|voter| !out.contains(&voter.id)).count())
     }
 
@@ -73,22 +74,22 @@ impl LaggingVoterDetector {
     /// dropped.
     pub(crate) async fn report(self) {
         let mut looks = self.replica.lagging();
-        let mut told: BTreeMap<PeerId, LaggingVoter> = BTreeMap::new();
+        let mut reported: BTreeMap<PeerId, LaggingVoter> = BTreeMap::new();
         loop {
             looks.borrow_and_update();
             let lagging = self.unexplained();
             let now: BTreeMap<_, _> =
-                lagging.iter().map(|it| (it.voter.id, self.explain(it))).collect();
-            for (id, LaggingVoter { label, reason, mend, .. }) in &now {
-                if told.get(id).is_none_or(|told| told.mend != *mend) {
+                lagging.iter().map(|lag| (lag.voter.id, self.explain(lag))).collect();
+            for (id, LaggingVoter { label, reason, remedy: mend, .. }) in &now {
+                if reported.get(id).is_none_or(|reported| reported.remedy != *mend) {
                     let to_spare = self.to_spare();
                     tracing::warn!(voter = label, %reason, %mend, to_spare, "a voter does not keep up");
                 }
             }
-            for (_, voter) in told.iter().filter(|(id, _)| !now.contains_key(id)) {
+            for (_, voter) in reported.iter().filter(|(id, _)| !now.contains_key(id)) {
                 tracing::info!(voter = voter.label, "a voter keeps up again, or was removed");
             }
-            told = now;
+            reported = now;
             if looks.changed().await.is_err() {
                 return;
             }
@@ -102,9 +103,9 @@ impl LaggingVoterDetector {
         if explained.is_empty() && divergence.logs_differ {
             explained = divergence.differing;
         }
-        lagging.retain(|it| {
-            !matches!(it.lag, LagReason::OtherCluster { .. })
-                && explained.iter().all(|peer| peer.id != it.voter.id)
+        lagging.retain(|lag| {
+            !matches!(lag.lag, LagReason::OtherCluster { .. })
+                && explained.iter().all(|peer| peer.id != lag.voter.id)
         });
         lagging
     }
@@ -114,9 +115,9 @@ impl LaggingVoterDetector {
     fn lagging(&self) -> Vec<VoterLag> {
         let mut lagging = self.replica.lagging().borrow().clone();
         let status = self.replica.status().borrow().clone();
-        lagging.retain(|it| match it.lag {
-            LagReason::Voteless => status.learners.contains(&it.voter),
-            _ => status.voters.contains(&it.voter),
+        lagging.retain(|lag| match lag.lag {
+            LagReason::Voteless => status.learners.contains(&lag.voter),
+            _ => status.voters.contains(&lag.voter),
         });
         lagging
     }
@@ -145,11 +146,11 @@ impl LaggingVoterDetector {
             has_extra_voter: status.voters.len().is_multiple_of(2),
             gets_snapshot: transfer.is_some(),
         };
-        let (reason, mend) =
+        let (reason, remedy) =
             (lag_remedies::reason(lagging, &context), lag_remedies::remedy(lagging, &context));
         let Peer { label, address, .. } = voter.clone();
         let has_other_key = matches!(lag, LagReason::Distrusted(_));
-        LaggingVoter { label, address, reason, mend, has_other_key, transfer }
+        LaggingVoter { label, address, reason, remedy, has_other_key, transfer }
     }
 
     /// The server without data that best replaces a voter: one with its name, else one at its address, else any with a new name.
@@ -170,9 +171,10 @@ impl LaggingVoterDetector {
         let mut cards = alive.filter_map(|member| member.metadata);
         let metadata = cards.find(|metadata| metadata.raft_id == voter.id)?;
         // Workers can forge their metadata, and operators copy this address into a shell.
-        let is_plain = |it: char| it.is_ascii_alphanumeric() || ".:-_[]%".contains(it);
+        let is_plain =
+            |character: char| character.is_ascii_alphanumeric() || ".:-_[]%".contains(character);
         Some(metadata.raft_address)
-            .filter(|said| *said != voter.address && said.chars().all(is_plain))
+            .filter(|address| *address != voter.address && address.chars().all(is_plain))
     }
 }
 
@@ -181,11 +183,11 @@ fn to_spare(voters: usize, follow: usize) -> Option<usize> {
     if voters == 0 { None } else { follow.checked_sub(voters / 2 + 1) }
 }
 
-fn a_namesake(namesake: &Peer) -> LaggingVoter {
+fn duplicate_label_problem(namesake: &Peer) -> LaggingVoter {
     let Peer { label, address, .. } = namesake.clone();
     let reason = format!("two nodes are named {label}: this node and the node at {address}");
-    let mend = "give each node its own name with `--node-id NAME`".to_owned();
-    LaggingVoter { label, address, reason, mend, has_other_key: false, transfer: None }
+    let remedy = "give each node its own name with `--node-id NAME`".to_owned();
+    LaggingVoter { label, address, reason, remedy, has_other_key: false, transfer: None }
 }
 
 #[cfg(test)]

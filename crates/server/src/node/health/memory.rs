@@ -147,7 +147,7 @@ struct MemoryStatus {
     limit_bytes: Option<u64>,
     /// `None` before the first check.
     use_now: Option<MemoryUse>,
-    lack: Option<LowMemory>,
+    shortage: Option<LowMemory>,
     is_spent: bool,
     kept: ReusableMemory,
     /// The part of `kept` that no copy of the state can hold, bytes.
@@ -191,7 +191,7 @@ impl MemoryMonitor {
     }
 
     /// Whether nothing is checked, because this system has no `/proc`.
-    pub(crate) fn is_blind(&self) -> bool {
+    pub(crate) fn cannot_measure(&self) -> bool {
         self.is_blind.load(Ordering::Relaxed)
     }
 
@@ -201,13 +201,13 @@ impl MemoryMonitor {
     }
 
     /// The shortage at the last check; `None` if there is enough memory.
-    pub(crate) fn lack(&self) -> Option<LowMemory> {
+    pub(crate) fn shortage(&self) -> Option<LowMemory> {
         self.need().filter(|lack| lack.pressure() >= Pressure::NoAdds)
     }
 
-    /// Like [`MemoryMonitor::lack`], but already when finished jobs should leave early.
+    /// Like [`MemoryMonitor::shortage`], but already when finished jobs should leave early.
     pub(super) fn need(&self) -> Option<LowMemory> {
-        self.lock().lack
+        self.lock().shortage
     }
 
     /// Whether the system is about to end this process for lack of memory. That depends on its real limit, not on the setting, so
@@ -219,16 +219,16 @@ impl MemoryMonitor {
     /// Whether a paused backup must end to free its copy of the state. At step 2, that requires a state that has shrunk since the
     /// copy: otherwise the copy may cost nothing, and a full cluster needs its backups too.
     pub(crate) fn must_free_copy(&self, copy_weight: u64, weight: u64) -> bool {
-        self.lack().is_some_and(|lack| {
+        self.shortage().is_some_and(|lack| {
             lack.pressure() >= Pressure::NoResults || copy_weight > weight + lack.max_bytes / 32
         })
     }
 
     /// Notes that this many bytes are on their way into the state.
-    pub(crate) fn note_added(&self, bytes: u64) {
+    pub(crate) fn record_added(&self, bytes: u64) {
         let added_bytes = self.added_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
         // With a small limit, the steps of backpressure are only a few megabytes apart.
-        let step_bytes = self.use_now().map_or(u64::MAX, |it| it.max_bytes / 128);
+        let step_bytes = self.use_now().map_or(u64::MAX, |memory_use| memory_use.max_bytes / 128);
         if added_bytes >= CHECK_AFTER_BYTES.min(step_bytes) {
             self.added_bytes.store(0, Ordering::Relaxed);
             self.check_now.notify_one();
@@ -243,7 +243,7 @@ impl MemoryMonitor {
 
     /// Checks the memory. `weight` is the size of the state, and `reserved_bytes` what its jobs need to fail once. `held_bytes` is
     /// the most that copies of the state and connections take. If the memory can't be read, the last known values stay.
-    fn look(&self, weight: u64, reserved_bytes: u64, held_bytes: u64) -> io::Result<()> {
+    fn check_now(&self, weight: u64, reserved_bytes: u64, held_bytes: u64) -> io::Result<()> {
         let now = self.meter.now()?;
         let mut known = self.lock();
         let limit_bytes = known.limit_bytes.unwrap_or(u64::MAX).min(now.machine_bytes);
@@ -262,7 +262,7 @@ impl MemoryMonitor {
         let most_bytes = live_bytes + live_bytes / 10 * 3 + beside_jobs_bytes(max_bytes);
         let used_bytes = now.process_bytes.saturating_sub(room_bytes).min(most_bytes);
         known.use_now = Some(MemoryUse { used_bytes: used_bytes + reserved_bytes, max_bytes });
-        let was_short = known.lack.is_some_and(|lack| lack.pressure() >= Pressure::NoAdds);
+        let was_short = known.shortage.is_some_and(|lack| lack.pressure() >= Pressure::NoAdds);
         let severe_bytes = limit_bytes
             .saturating_sub(IN_FLIGHT_BYTES)
             .max(max_bytes.midpoint(spent_bytes))
@@ -272,7 +272,8 @@ impl MemoryMonitor {
             severe_bytes.saturating_sub(max_bytes),
         );
         // The reservation only keeps new jobs out. It must not hold up the calls that drain the backlog.
-        known.lack = lack(used_bytes + reserved_bytes, max_bytes, &now, was_short, quarters);
+        known.shortage =
+            shortage_at(used_bytes + reserved_bytes, max_bytes, &now, was_short, quarters);
         known.is_spent = used_bytes >= spent_bytes;
         Ok(())
     }
@@ -285,7 +286,7 @@ impl MemoryMonitor {
 impl LowMemory {
     /// What the cluster refuses, unless the node's memory is spent.
     pub(super) fn pressure(self) -> Pressure {
-        match self.degree {
+        match self.severity {
             MemorySeverity::Nearly => Pressure::Evicting,
             MemorySeverity::Short => Pressure::NoAdds,
             MemorySeverity::Halfway => Pressure::NoSaves,
@@ -308,7 +309,7 @@ fn quarters_used(left_bytes: u64, headroom_bytes: u64) -> u64 {
 
 /// The shortage at this use of memory. A shortage ends when there is a little more headroom than it began with, so that it
 /// doesn't come and go ten times per second.
-fn lack(
+fn shortage_at(
     used_bytes: u64,
     max_bytes: u64,
     now: &MemorySample,
@@ -327,7 +328,7 @@ fn lack(
         quarters_used(available_bytes.saturating_sub(wanted_bytes / 2), wanted_bytes / 2);
     let is_short = is_over || available_bytes < least_bytes;
     let is_nearly_short = used_bytes >= max_bytes / 7 * 6 || available_bytes < least_bytes / 4 * 5;
-    let degree = match (is_short, quarters.max(of_machine)) {
+    let severity = match (is_short, quarters.max(of_machine)) {
         (true, 4..) => MemorySeverity::Severe,
         (true, 3) => MemorySeverity::ThreeQuarters,
         (true, 2) => MemorySeverity::Halfway,
@@ -336,12 +337,12 @@ fn lack(
         (false, _) => return None,
     };
     let available_bytes = (!is_over && available_bytes < least_bytes).then_some(available_bytes);
-    Some(LowMemory { used_bytes, max_bytes, available_bytes, degree })
+    Some(LowMemory { used_bytes, max_bytes, available_bytes, severity })
 }
 
 /// Runs `read` on a blocking thread, because in some containers the files are on a FUSE mount, which can hang. The simulation has
 /// only one thread.
-async fn read_aside<T: Send + 'static>(
+async fn read_on_blocking_thread<T: Send + 'static>(
     health: &Arc<HealthMonitor>,
     read: impl FnOnce(&MemoryMonitor) -> T + Send + 'static,
 ) -> T {
@@ -362,18 +363,20 @@ pub(super) async fn watch(health: Arc<HealthMonitor>, replica: Replica<Machine>)
     if memory.set_max_bytes == Some(0) {
         return;
     }
-    let (mut told, mut reported_at, mut limit_read_at) = (None, Instant::now(), None::<Instant>);
+    let (mut reported, mut reported_at, mut limit_read_at) =
+        (None, Instant::now(), None::<Instant>);
     let mut was_readable = true;
     loop {
         if limit_read_at.is_none_or(|at| at.elapsed() >= READ_LIMIT_EVERY) {
-            read_aside(&health, MemoryMonitor::read_limit).await;
+            read_on_blocking_thread(&health, MemoryMonitor::read_limit).await;
             limit_read_at = Some(Instant::now());
         }
-        let (weight, reserved_bytes, held_bytes) = replica.look(|machine| {
+        let (weight, reserved_bytes, held_bytes) = replica.read_machine(|machine| {
             (machine.state().weight(), machine.state().reserved_weight(), machine.held_bytes())
         });
-        let look = move |memory: &MemoryMonitor| memory.look(weight, reserved_bytes, held_bytes);
-        match read_aside(&health, look).await {
+        let look =
+            move |memory: &MemoryMonitor| memory.check_now(weight, reserved_bytes, held_bytes);
+        match read_on_blocking_thread(&health, look).await {
             Ok(()) => was_readable = true,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 tracing::warn!("the memory guard is off: it needs the /proc of Linux");
@@ -390,19 +393,19 @@ pub(super) async fn watch(health: Arc<HealthMonitor>, replica: Replica<Machine>)
         let degree = |lack: Option<LowMemory>| lack.map(LowMemory::pressure);
         let is_short = |lack: Option<LowMemory>| degree(lack) >= Some(Pressure::NoAdds);
         match lack {
-            Some(lack) if is_short(Some(lack)) && !is_short(told) => {
+            Some(lack) if is_short(Some(lack)) && !is_short(reported) => {
                 tracing::warn!("short of memory: {lack}");
             }
-            now if is_short(told) && !is_short(now) => {
+            now if is_short(reported) && !is_short(now) => {
                 tracing::info!("there is enough memory again");
             }
             Some(_) | None => {}
         }
-        if degree(lack) != degree(told)
+        if degree(lack) != degree(reported)
             || lack.is_some() && reported_at.elapsed() >= REPORT_INTERVAL
         {
             health.report_memory_lack(lack);
-            (told, reported_at) = (lack, Instant::now());
+            (reported, reported_at) = (lack, Instant::now());
         }
         _ = timeout(CHECK_INTERVAL, memory.check_now.notified()).await;
     }
@@ -447,8 +450,8 @@ mod tests {
 
     /// How short the memory is.
     fn degree(memory: &MemoryMonitor, weight_mb: u64) -> Option<MemorySeverity> {
-        memory.look(weight_mb * MB, 0, 0).unwrap();
-        memory.need().map(|lack| lack.degree)
+        memory.check_now(weight_mb * MB, 0, 0).unwrap();
+        memory.need().map(|lack| lack.severity)
     }
 
     #[test]
@@ -474,9 +477,9 @@ mod tests {
     #[test]
     fn the_reservation_for_failures_stops_only_adds() {
         let memory = memory(500, 4000, None);
-        memory.look(400 * MB, 600 * MB, 0).unwrap();
+        memory.check_now(400 * MB, 600 * MB, 0).unwrap();
         assert_eq!(
-            (memory.need().map(|lack| lack.degree), memory.is_spent()),
+            (memory.need().map(|lack| lack.severity), memory.is_spent()),
             (Some(Short), false)
         );
     }
@@ -524,26 +527,26 @@ mod tests {
     fn evicted_results_count_while_a_copy_holds_them() {
         let full = memory(860, 4000, None);
         assert_eq!(degree(&full, 650), Some(Severe));
-        full.look(100 * MB, 0, 650 * MB).unwrap();
+        full.check_now(100 * MB, 0, 650 * MB).unwrap();
         assert_eq!(full.use_now().unwrap().used_bytes, 860 * MB);
-        assert_eq!(full.need().map(|lack| lack.degree), Some(Severe));
+        assert_eq!(full.need().map(|lack| lack.severity), Some(Severe));
         assert_eq!(degree(&full, 100), None, "the copy is closed");
     }
 
     #[test]
     fn a_small_copy_does_not_take_away_the_headroom_after_a_purge() {
         let purged = memory(860, 4000, None);
-        purged.look(20 * MB, 0, 20 * MB).unwrap();
+        purged.check_now(20 * MB, 0, 20 * MB).unwrap();
         assert_eq!(purged.need(), None);
     }
 
     #[test]
     fn a_copy_does_not_take_away_the_memory_that_was_free_before_it() {
         let drained = memory(720, 4000, None);
-        drained.look(520 * MB, 0, 0).unwrap();
-        drained.look(260 * MB, 0, 0).unwrap();
+        drained.check_now(520 * MB, 0, 0).unwrap();
+        drained.check_now(260 * MB, 0, 0).unwrap();
 
-        drained.look(260 * MB, 0, 260 * MB).unwrap();
+        drained.check_now(260 * MB, 0, 260 * MB).unwrap();
 
         assert_eq!(drained.need(), None);
     }
@@ -552,7 +555,7 @@ mod tests {
     fn a_copy_must_be_freed_at_step_3_and_at_step_2_if_the_state_has_shrunk() {
         let must_free = |(process_mb, weight_mb)| {
             let memory = memory(process_mb, 4000, None);
-            memory.look(weight_mb * MB, 0, 500 * MB).unwrap();
+            memory.check_now(weight_mb * MB, 0, 500 * MB).unwrap();
             memory.must_free_copy(500 * MB, weight_mb * MB)
         };
         let cases = [(690, 100), (710, 500), (710, 400), (860, 500)];
@@ -589,8 +592,8 @@ mod tests {
         memory.read_limit();
         let step = |permille: u64| {
             meter.process_bytes.store(limit_bytes / 1000 * permille, Ordering::Relaxed);
-            memory.look(weight_bytes(permille / 10), 0, 0).unwrap();
-            (memory.need().map(|lack| lack.degree), memory.is_spent())
+            memory.check_now(weight_bytes(permille / 10), 0, 0).unwrap();
+            (memory.need().map(|lack| lack.severity), memory.is_spent())
         };
         let mut steps: Vec<_> = (10 * from..=1000).map(step).collect();
         steps.dedup();

@@ -48,17 +48,21 @@ pub(crate) struct PayloadRepair {
     replica: Replica<Machine>,
     peers: PeerClient,
     /// Held while the known damage is looked into.
-    turn: Mutex<()>,
+    repair_lock: Mutex<()>,
 }
 
 impl PayloadRepair {
     pub(crate) fn new(shared: &Shared) -> Self {
-        Self { replica: shared.replica.clone(), peers: shared.peers.clone(), turn: Mutex::new(()) }
+        Self {
+            replica: shared.replica.clone(),
+            peers: shared.peers.clone(),
+            repair_lock: Mutex::new(()),
+        }
     }
 
     /// The store of the current state. Don't keep it, because it keeps its files open.
     pub(crate) fn store(&self) -> Arc<PayloadStore> {
-        self.replica.look(|machine| Arc::clone(machine.payloads()))
+        self.replica.read_machine(|machine| Arc::clone(machine.payloads()))
     }
 
     /// Loads the bytes of the stored payloads of one response. Payloads without a good copy stay as they are; their
@@ -114,7 +118,7 @@ impl PayloadRepair {
         store: &Arc<PayloadStore>,
         payload: StoredPayload,
     ) -> Result<Bytes, FetchError> {
-        self.read_asking(store, payload, self.peers.voters(), &mut Vec::new()).await
+        self.read_from_voters(store, payload, self.peers.voters(), &mut Vec::new()).await
     }
 
     /// Like [`PayloadRepair::read`], but asks silent voters again for `retry_for`. Then adds their labels to `given_up`. Those voters
@@ -131,7 +135,7 @@ impl PayloadRepair {
         voters.retain(|voter| !given_up.contains(&voter.label));
         loop {
             let mut silent = Vec::new();
-            let bytes = self.read_asking(store, payload, voters, &mut silent).await.ok();
+            let bytes = self.read_from_voters(store, payload, voters, &mut silent).await.ok();
             if bytes.is_some() || silent.is_empty() {
                 return bytes;
             }
@@ -151,7 +155,7 @@ impl PayloadRepair {
     }
 
     /// Like [`PayloadRepair::read`], but asks only `voters`. Adds those that didn't respond or couldn't check to `silent`.
-    async fn read_asking(
+    async fn read_from_voters(
         &self,
         store: &Arc<PayloadStore>,
         payload: StoredPayload,
@@ -168,7 +172,7 @@ impl PayloadRepair {
             }
             Err(error) => error,
         };
-        let copy = match store.spare(payload.rev) {
+        let copy = match store.resent_bytes(payload.rev) {
             Some(spare) => Ok(spare),
             None => self.fetch(payload, voters, silent).await,
         };
@@ -190,9 +194,9 @@ impl PayloadRepair {
         silent: &mut Vec<Peer>,
     ) -> Result<Bytes, FetchError> {
         let request = Request::Payload(payload).encode();
-        let mut asked = self.peers.ask_each(voters, &request, COPY_WITHIN);
+        let mut requests = self.peers.request_from_each(voters, &request, COPY_WITHIN);
         let mut reason = FetchError::Lost;
-        while let Some(answered) = asked.join_next().await {
+        while let Some(answered) = requests.join_next().await {
             match answered {
                 Ok((_, Ok(Response::Payload(PayloadFetchResult::Here(bytes)))))
                     if payload.is_of(&bytes) =>
@@ -211,14 +215,16 @@ impl PayloadRepair {
 
     /// This node's own copy of a payload, for another voter.
     pub(crate) async fn copy(&self, payload: StoredPayload) -> PayloadFetchResult {
-        let (store, has_applied) = self.replica.look(|machine| {
-            let has_applied = machine.whole().is_some_and(|state| state.rev() >= payload.rev);
+        let (store, has_applied) = self.replica.read_machine(|machine| {
+            let has_applied =
+                machine.loaded_state().is_some_and(|state| state.rev() >= payload.rev);
             (Arc::clone(machine.payloads()), has_applied)
         });
         if !has_applied {
             return PayloadFetchResult::Unknown;
         }
-        match store.on_thread(move |store| store.read(&payload)).await.map_err(|it| it.kind()) {
+        match store.on_thread(move |store| store.read(&payload)).await.map_err(|error| error.kind())
+        {
             Ok(bytes) => PayloadFetchResult::Here(bytes),
             Err(io::ErrorKind::NotFound | io::ErrorKind::InvalidData) => {
                 PayloadFetchResult::Lacking
@@ -242,7 +248,7 @@ impl PayloadRepair {
 
     /// Repairs the payloads that couldn't be read, and checks the others in their files. Names the jobs without a good copy.
     pub(crate) async fn repair_known(&self) {
-        let _turn = self.turn.lock().await;
+        let _turn = self.repair_lock.lock().await;
         let store = self.store();
         let suspects = store.take_suspects();
         if suspects.is_empty() {
@@ -253,7 +259,7 @@ impl PayloadRepair {
             for (job, payload) in jobs.into_iter().filter(|(_, payload)| suspects.has(payload)) {
                 unneeded.remove(&payload.rev);
                 if self.read(&store, payload).await.is_err()
-                    && store.note_unrepaired(payload.rev, &job)
+                    && store.record_unrepaired(payload.rev, &job)
                 {
                     tracing::error!(
                         job = job.as_str(),
@@ -300,7 +306,8 @@ impl PayloadRepair {
 
     /// The stored payloads of the next jobs after this number, which it moves on; `None` after the last job.
     fn next_jobs(&self, after: &mut Option<JobNumber>) -> Option<Vec<(JobId, StoredPayload)>> {
-        let found = self.replica.look(|machine| machine.state().stored_after(*after, STEP_JOBS));
+        let found =
+            self.replica.read_machine(|machine| machine.state().stored_after(*after, STEP_JOBS));
         let (payloads, last) = found?;
         *after = Some(last);
         Some(payloads)

@@ -79,20 +79,20 @@ impl ReplicaMonitor {
     pub(crate) fn stalled(&self) -> Vec<(Peer, Stage)> {
         let own = self.own_stall().map(|stage| (self.replica.status().borrow().me.clone(), stage));
         let others = self.peers.all().into_iter();
-        let others = others.filter_map(|peer| Some((self.of(peer.id)?.stall?, peer)));
+        let others = others.filter_map(|peer| Some((self.get(peer.id)?.stall?, peer)));
         own.into_iter().chain(others.map(|(stage, peer)| (peer, stage))).collect()
     }
 
     /// A node of another cluster that this node or another has met in the last seconds.
     pub(crate) fn other_cluster(&self) -> Option<Peer> {
-        let reported = || self.peers.all().iter().find_map(|it| self.of(it.id)?.other_cluster);
+        let reported = || self.peers.all().iter().find_map(|peer| self.get(peer.id)?.other_cluster);
         self.own_other_cluster().or_else(reported)
     }
 
     fn own_other_cluster(&self) -> Option<Peer> {
         let lagging = self.replica.lagging().borrow().clone();
-        let found = lagging.into_iter().find_map(|it| match it.lag {
-            LagReason::OtherCluster { label } => Some(Peer { label, ..it.voter }),
+        let found = lagging.into_iter().find_map(|lag| match lag.lag {
+            LagReason::OtherCluster { label } => Some(Peer { label, ..lag.voter }),
             _ => None,
         });
         found.or_else(|| self.replica.other_cluster())
@@ -100,8 +100,11 @@ impl ReplicaMonitor {
 
     /// The snapshot that this voter is catching up from, as the leader reports it.
     pub(crate) fn transfer_to(&self, voter: PeerId) -> Option<SnapshotTransfer> {
-        let reported = self.peers.leader().and_then(|leader| self.of(leader.id));
-        let transfers = reported.map_or_else(|| self.replica.transfers(), |it| it.transfers);
+        let reported = self.peers.leader().and_then(|leader| self.get(leader.id));
+        let transfers = reported.map_or_else(
+            || self.replica.transfers(),
+            |replica_condition| replica_condition.transfers,
+        );
         transfers.into_iter().find(|transfer| transfer.peer == voter)
     }
 
@@ -122,9 +125,10 @@ impl ReplicaMonitor {
             applied
         };
         let request = Request::Condition { index }.encode();
-        let mut asked = self.peers.ask_each(self.peers.all(), &request, RESPONSE_TIMEOUT);
+        let mut requests =
+            self.peers.request_from_each(self.peers.all(), &request, RESPONSE_TIMEOUT);
         let mut summaries = Vec::new();
-        while let Some(Ok((peer, response))) = asked.join_next().await {
+        while let Some(Ok((peer, response))) = requests.join_next().await {
             let Ok(Response::Condition(condition)) = response else { continue };
             summaries.push((peer.id, condition.summary.clone()));
             self.lock().reports.insert(peer.id, (Instant::now(), condition));
@@ -133,7 +137,7 @@ impl ReplicaMonitor {
         self.stops_writes.store(self.replica.divergence().lacks_majority, Ordering::Relaxed);
     }
 
-    fn of(&self, peer: PeerId) -> Option<ReplicaCondition> {
+    fn get(&self, peer: PeerId) -> Option<ReplicaCondition> {
         let (at, condition) = self.lock().reports.get(&peer).cloned()?;
         (at.elapsed() < REPORT_TTL).then_some(condition)
     }
@@ -147,7 +151,8 @@ impl ReplicaMonitor {
 pub(super) async fn watch(health: Arc<HealthMonitor>) {
     let monitor = health.replicas();
     let (mut divergence, mut had_other) = (Divergence::default(), false);
-    let names = |peers: &[Peer]| peers.iter().map(|it| &*it.label).collect::<Vec<_>>().join(",");
+    let names =
+        |peers: &[Peer]| peers.iter().map(|peer| &*peer.label).collect::<Vec<_>>().join(",");
     loop {
         sleep(CHECK_INTERVAL).await;
         monitor.compare().await;

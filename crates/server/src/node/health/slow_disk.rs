@@ -51,10 +51,10 @@ pub(super) async fn watch(health: Arc<HealthMonitor>, replica: Replica<Machine>)
         }
         was_slow = slow.is_some();
         if let Some(sync_ms) = slow {
-            health.note_slow_disk(replica.status().borrow().me.id, sync_ms);
+            health.record_slow_disk(replica.status().borrow().me.id, sync_ms);
             let request = Request::SlowDisk { sync_ms }.encode();
             let voters = health.peers.voters();
-            health.peers.ask_each(voters, &request, RESPONSE_TIMEOUT).join_all().await;
+            health.peers.request_from_each(voters, &request, RESPONSE_TIMEOUT).join_all().await;
         }
     }
 }
@@ -73,7 +73,7 @@ mod tests {
             for period in [&[1; 100], syncs_ms] {
                 looks.push_back(timer.timings());
                 for ms in period {
-                    timer.note(Duration::from_millis(*ms));
+                    timer.record(Duration::from_millis(*ms));
                 }
             }
             recent_slow_ms(&looks, &timer.timings())

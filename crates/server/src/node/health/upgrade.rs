@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   each node ── the newest version of its build, and `hold_upgrade` ──▶ every other node, once per second
-//!   the leader: all nodes know a later version, none holds it back ──▶ Command::Switch, one entry
+//!   the leader: all nodes know a later version, none holds it back ──▶ Command::SwitchVersion, one entry
 //! ```
 //! For a node that is down, its last response counts. If it was restarted with an older build meanwhile, the other nodes
 //! refuse it with that reason, and nothing breaks.
@@ -56,7 +56,7 @@ pub struct LogUpgradeStatus {
 pub(crate) struct UpgradeTracker {
     replica: Replica<Machine>,
     peers: PeerClient,
-    builds: PeerVersions,
+    peer_versions: PeerVersions,
     /// A version that the state has reached. Reading the state may have to wait for an entry.
     reached: AtomicU32,
 }
@@ -65,8 +65,8 @@ impl UpgradeTracker {
     /// The upgrade of a node that holds the cluster at its version while `is_held` is set.
     pub(crate) fn new(shared: &Shared, is_held: Arc<AtomicBool>) -> Self {
         let Shared { replica, peers, .. } = shared.clone();
-        let builds = PeerVersions { is_held, said: Mutex::default() };
-        Self { replica, peers, builds, reached: AtomicU32::new(0) }
+        let peer_versions = PeerVersions { is_held, report: Mutex::default() };
+        Self { replica, peers, peer_versions, reached: AtomicU32::new(0) }
     }
 
     /// The current version, and the reason why the next one waits.
@@ -83,8 +83,8 @@ impl UpgradeTracker {
         peer: PeerId,
         readiness: UpgradeReadiness,
     ) -> UpgradeReadiness {
-        self.builds.hear(peer, readiness);
-        self.builds.readiness()
+        self.peer_versions.record_readiness(peer, readiness);
+        self.peer_versions.readiness()
     }
 
     /// Sends this node's readiness to the others again and again, until the future is dropped.
@@ -99,7 +99,7 @@ impl UpgradeTracker {
 
     /// The version that the state uses.
     pub(crate) fn in_force(&self) -> u32 {
-        self.replica.look(raft::StateMachine::version)
+        self.replica.read_machine(raft::StateMachine::version)
     }
 
     /// Whether the state uses this version or a later one.
@@ -124,16 +124,16 @@ impl UpgradeTracker {
             return Err("the servers to have the same data".to_owned());
         }
         let (_, voters) = self.peers.me_and_voters();
-        self.builds.next(in_force, &self.peers.all(), &voters)
+        self.peer_versions.next(in_force, &self.peers.all(), &voters)
     }
 
     /// Learns the builds of a new cluster's founders, which may still be opening. Otherwise the cluster would begin with an old
     /// version, and refuse the first calls that need the new one.
-    pub(crate) async fn ask_founders(&self) {
+    pub(crate) async fn query_founders(&self) {
         let asking = async {
-            while !self.builds.readiness().is_held {
+            while !self.peer_versions.readiness().is_held {
                 self.report_readiness().await;
-                if self.builds.knows_all(&self.peers.all()) {
+                if self.peer_versions.knows_all(&self.peers.all()) {
                     return;
                 }
                 sleep(FOUNDERS_PAUSE).await;
@@ -144,12 +144,17 @@ impl UpgradeTracker {
 
     /// Sends this node's readiness to the others, and records their responses.
     pub(crate) async fn report_readiness(&self) {
-        let request = Request::Readiness(self.builds.readiness()).encode();
-        let mut told = self.peers.ask_each(self.peers.all(), &request, RESPONSE_TIMEOUT);
-        while let Some(Ok((peer, response))) = told.join_next().await {
+        let request = Request::Readiness(self.peer_versions.readiness()).encode();
+        let mut notices =
+            self.peers.request_from_each(self.peers.all(), &request, RESPONSE_TIMEOUT);
+        while let Some(Ok((peer, response))) = notices.join_next().await {
             match response {
-                Ok(Response::Readiness(readiness)) => self.builds.hear(peer.id, readiness),
-                Ok(_) | Err(NoResponse::Unreadable(_)) => self.builds.hear(peer.id, DECLINED),
+                Ok(Response::Readiness(readiness)) => {
+                    self.peer_versions.record_readiness(peer.id, readiness)
+                }
+                Ok(_) | Err(NoResponse::Unreadable(_)) => {
+                    self.peer_versions.record_readiness(peer.id, DECLINED)
+                }
                 // The peer is down.
                 Err(NoResponse::Unreachable | NoResponse::Lost) => {}
             }
@@ -162,7 +167,7 @@ impl UpgradeTracker {
 struct PeerVersions {
     is_held: Arc<AtomicBool>,
     /// The last response of each peer, and its time.
-    said: Mutex<BTreeMap<PeerId, (Instant, UpgradeReadiness)>>,
+    report: Mutex<BTreeMap<PeerId, (Instant, UpgradeReadiness)>>,
 }
 
 impl PeerVersions {
@@ -171,14 +176,18 @@ impl PeerVersions {
         UpgradeReadiness { newest: state::VERSION, is_held: self.is_held.load(Ordering::Relaxed) }
     }
 
-    fn hear(&self, peer: PeerId, readiness: UpgradeReadiness) {
+    fn record_readiness(&self, peer: PeerId, readiness: UpgradeReadiness) {
         self.lock().insert(peer, (Instant::now(), readiness));
     }
 
     /// Whether all these nodes have reported their builds.
     fn knows_all(&self, others: &[Peer]) -> bool {
-        let said = self.lock();
-        others.iter().all(|peer| said.get(&peer.id).is_some_and(|(_, it)| *it != DECLINED))
+        let reports = self.lock();
+        others.iter().all(|peer| {
+            reports
+                .get(&peer.id)
+                .is_some_and(|(_, upgrade_readiness)| *upgrade_readiness != DECLINED)
+        })
     }
 
     /// The version to switch to from `in_force`, or the reason why the switch has to wait. `others` are the other voters and
@@ -191,13 +200,13 @@ impl PeerVersions {
 
         let is_served = in_force >= Version::OLDEST_SERVED.0;
         let least_useful = (in_force + 1).max(Version::OLDEST_SERVED.0);
-        let said = self.lock();
+        let reports = self.lock();
         let mut next = mine.newest;
         let mut unknown = Vec::new();
         for peer in others {
             let label = &peer.label;
             let response =
-                said.get(&peer.id).filter(|(at, _)| is_served || at.elapsed() < SILENCE_MAX);
+                reports.get(&peer.id).filter(|(at, _)| is_served || at.elapsed() < SILENCE_MAX);
             let Some((_, readiness)) = response else {
                 unknown.push(peer);
                 continue;
@@ -220,7 +229,7 @@ impl PeerVersions {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<PeerId, (Instant, UpgradeReadiness)>> {
-        self.said.lock().expect("nothing panics while the builds are locked")
+        self.report.lock().expect("nothing panics while the builds are locked")
     }
 }
 
@@ -246,9 +255,9 @@ mod tests {
     fn a_served_version_waits_for_every_replica() {
         let builds = PeerVersions::default();
         let served = Version::OLDEST_SERVED.0;
-        builds.hear(2, UpgradeReadiness { newest: served + 1, ..ready() });
+        builds.record_readiness(2, UpgradeReadiness { newest: served + 1, ..ready() });
         assert_eq!(next(&builds, served, 3).unwrap_err(), "n3, whose release is still unknown");
-        builds.hear(3, UpgradeReadiness { newest: served, ..ready() });
+        builds.record_readiness(3, UpgradeReadiness { newest: served, ..ready() });
         assert_eq!(next(&builds, served, 3).unwrap_err(), "n3, which runs an earlier release");
     }
 
@@ -256,18 +265,18 @@ mod tests {
     fn a_founder_is_unknown_while_it_opens() {
         let builds = PeerVersions::default();
         let others = [2, 3].map(peer);
-        builds.hear(2, UpgradeReadiness { is_held: true, ..ready() });
+        builds.record_readiness(2, UpgradeReadiness { is_held: true, ..ready() });
         assert!(!builds.knows_all(&others));
-        builds.hear(3, DECLINED);
+        builds.record_readiness(3, DECLINED);
         assert!(!builds.knows_all(&others));
-        builds.hear(3, ready());
+        builds.record_readiness(3, ready());
         assert!(builds.knows_all(&others));
     }
 
     #[test]
     fn an_unserved_version_waits_only_for_a_majority() {
         let builds = PeerVersions::default();
-        builds.hear(2, ready());
+        builds.record_readiness(2, ready());
         assert_eq!(next(&builds, 1, 3), Ok(Version::OLDEST_SERVED.0));
         assert_eq!(next(&builds, 1, 4).unwrap_err(), "n3, whose release is still unknown");
     }
@@ -275,7 +284,7 @@ mod tests {
     #[test]
     fn learners_are_no_part_of_the_majority() {
         let builds = PeerVersions::default();
-        builds.hear(4, ready());
+        builds.record_readiness(4, ready());
         let voters = [1, 2, 3].map(peer);
         assert!(builds.next(1, &[2, 3, 4].map(peer), &voters).is_err());
     }
@@ -283,9 +292,9 @@ mod tests {
     #[test]
     fn an_earlier_release_outweighs_a_majority() {
         let builds = PeerVersions::default();
-        builds.hear(2, ready());
+        builds.record_readiness(2, ready());
         for readiness in [DECLINED, UpgradeReadiness { newest: 8, ..ready() }] {
-            builds.hear(3, readiness);
+            builds.record_readiness(3, readiness);
             assert_eq!(next(&builds, 7, 3).unwrap_err(), "n3, which runs an earlier release");
         }
     }
@@ -294,9 +303,9 @@ mod tests {
     async fn a_dead_server_delays_only_the_switch_of_a_served_version() {
         let served = Version::OLDEST_SERVED.0;
         let builds = PeerVersions::default();
-        builds.hear(3, UpgradeReadiness { newest: served + 1, is_held: true });
+        builds.record_readiness(3, UpgradeReadiness { newest: served + 1, is_held: true });
         tokio::time::advance(SILENCE_MAX).await;
-        builds.hear(2, UpgradeReadiness { newest: served + 1, ..ready() });
+        builds.record_readiness(2, UpgradeReadiness { newest: served + 1, ..ready() });
 
         assert_eq!(next(&builds, 8, 3), Ok(served));
         assert_eq!(next(&builds, served, 3).unwrap_err(), "n3, where `hold_upgrade` is set");
@@ -305,10 +314,10 @@ mod tests {
     #[test]
     fn one_server_can_hold_the_switch() {
         let builds = PeerVersions::default();
-        builds.hear(2, ready());
-        builds.hear(3, UpgradeReadiness { is_held: true, ..ready() });
+        builds.record_readiness(2, ready());
+        builds.record_readiness(3, UpgradeReadiness { is_held: true, ..ready() });
         assert_eq!(next(&builds, 1, 3).unwrap_err(), "n3, where `hold_upgrade` is set");
-        builds.hear(3, ready());
+        builds.record_readiness(3, ready());
         builds.is_held.store(true, Ordering::Relaxed);
         assert_eq!(next(&builds, 1, 3).unwrap_err(), "this node, where `hold_upgrade` is set");
     }
@@ -316,7 +325,7 @@ mod tests {
     #[test]
     fn all_switch_to_the_newest_that_each_knows() {
         let builds = PeerVersions::default();
-        builds.hear(2, UpgradeReadiness { newest: state::VERSION + 1, ..ready() });
+        builds.record_readiness(2, UpgradeReadiness { newest: state::VERSION + 1, ..ready() });
         assert_eq!(next(&builds, 1, 2), Ok(state::VERSION));
     }
 }

@@ -52,9 +52,9 @@ pub(crate) struct VoterHealthRecord {
     /// The time of its last response. Before its first response, the time of the first request.
     last_contact_at: Instant,
     /// The voter's last report. Once the voter has fallen silent, the report no longer counts.
-    pub(crate) said: Option<VoterDiskAndClock>,
+    pub(crate) report: Option<VoterDiskAndClock>,
     /// The same for its disk space and memory.
-    pub(crate) room: VoterDiskAndMemory,
+    pub(crate) resources: VoterDiskAndMemory,
     /// The time of that report.
     reported_at: Instant,
     /// How far the voter's wall clock is ahead of this node's, ms.
@@ -65,8 +65,8 @@ impl VoterHealthRecord {
     fn new(now: Instant) -> Self {
         Self {
             last_contact_at: now,
-            said: None,
-            room: VoterDiskAndMemory::default(),
+            report: None,
+            resources: VoterDiskAndMemory::default(),
             reported_at: now,
             clock_ms: None,
         }
@@ -74,7 +74,7 @@ impl VoterHealthRecord {
 
     /// The voter's last report, unless the voter has been silent for too long.
     pub(crate) fn recent_report(&self) -> Option<VoterDiskAndClock> {
-        self.said.filter(|_| !self.is_silent())
+        self.report.filter(|_| !self.is_silent())
     }
 
     /// Whether the voter hasn't responded for too long.
@@ -82,23 +82,23 @@ impl VoterHealthRecord {
         self.last_contact_at.elapsed() >= SILENCE_MAX
     }
 
-    /// See [`VoterDiskAndClock::has_room`]. `None` for a voter that is silent or wouldn't lead.
-    pub(crate) fn has_room(&self) -> Option<bool> {
-        self.recent_report().filter(|said| !said.is_aside)?.has_room()
+    /// See [`VoterDiskAndClock::has_disk_headroom`]. `None` for a voter that is silent or wouldn't lead.
+    pub(crate) fn has_disk_headroom(&self) -> Option<bool> {
+        self.recent_report().filter(|report| !report.is_aside)?.has_disk_headroom()
     }
 
     /// The voter's disk space and memory, if its report is recent. A voter may respond to other requests while its reports get lost.
     fn recent_space(&self, now: Instant) -> VoterDiskAndMemory {
         let is_recent = now.saturating_duration_since(self.reported_at) < SILENCE_MAX;
-        if is_recent { self.room } else { VoterDiskAndMemory::default() }
+        if is_recent { self.resources } else { VoterDiskAndMemory::default() }
     }
 
     /// Notes a response. A node that is still opening has no report.
-    fn hear(&mut self, response: Option<&Response>, now: Instant) {
+    fn record_response(&mut self, response: Option<&Response>, now: Instant) {
         self.last_contact_at = now;
         self.reported_at = now;
-        (self.said, self.room) = match response {
-            Some(Response::Room(health, room)) => (Some(*health), *room),
+        (self.report, self.resources) = match response {
+            Some(Response::Resources(health, resources)) => (Some(*health), *resources),
             _ => (None, VoterDiskAndMemory::default()),
         };
     }
@@ -183,8 +183,8 @@ impl HealthMonitor {
     /// Whether the other voters could go on without this node: a majority of all responds, and isn't stalled or outvoted.
     pub(crate) fn has_majority_without_me(&self) -> bool {
         let (others, unfit) = (self.peers.voters(), self.replicas.unfit());
-        let responds = |voter: &Peer| self.of(voter.id).is_some_and(|it| !it.is_silent());
-        let fit = others.iter().filter(|it| responds(it) && !unfit.contains(it));
+        let responds = |voter: &Peer| self.get(voter.id).is_some_and(|record| !record.is_silent());
+        let fit = others.iter().filter(|peer| responds(peer) && !unfit.contains(peer));
         2 * fit.count() > others.len() + 1
     }
 
@@ -198,7 +198,10 @@ impl HealthMonitor {
         let wall_clock = self.wall_clock();
         VoterDiskAndClock {
             free_bytes: self.disk.free_bytes(),
-            wanted_bytes: self.disk.room().map_or(0, |room| room.wanted_bytes(self.footprint())),
+            wanted_bytes: self
+                .disk
+                .disk_space()
+                .map_or(0, |disk_space| disk_space.required_free_bytes(self.footprint())),
             ahead_ms: wall_clock.ahead_ms,
             is_aside: wall_clock.is_aside,
         }
@@ -206,7 +209,7 @@ impl HealthMonitor {
 
     /// The disk space and memory that this node reports about itself.
     pub(crate) fn own_space(&self) -> VoterDiskAndMemory {
-        VoterDiskAndMemory { disk: self.disk.room(), is_memory_spent: self.memory.is_spent() }
+        VoterDiskAndMemory { disk: self.disk.disk_space(), is_memory_spent: self.memory.is_spent() }
     }
 
     /// The space that the queue takes on a disk.
@@ -216,7 +219,9 @@ impl HealthMonitor {
 
     /// How short this node's own disk is.
     pub(crate) fn own_disk_pressure(&self) -> Pressure {
-        self.disk.room().map_or(Pressure::None, |room| room.pressure(self.footprint(), 0))
+        self.disk
+            .disk_space()
+            .map_or(Pressure::None, |disk_space| disk_space.pressure(self.footprint(), 0))
     }
 
     /// How short the shortest disk that counts is, with `more_bytes` on their way into the state.
@@ -230,21 +235,22 @@ impl HealthMonitor {
     }
 
     /// Whether others have filled this node's disk, and it isn't known yet that no other voter can lead instead.
-    pub(crate) fn may_hand_over_for_disk(&self) -> bool {
-        !self.disk.is_refusing() && self.disk.room().is_some_and(|room| room.is_crowded())
+    pub(crate) fn may_transfer_for_disk(&self) -> bool {
+        !self.disk.is_refusing()
+            && self.disk.disk_space().is_some_and(|disk_space| disk_space.is_crowded())
     }
 
     /// Whether another voter can't follow for lack of disk.
     pub(crate) fn knows_stalled_voter(&self) -> bool {
         let is_stalled =
-            |known: &VoterHealthRecord| known.room.disk.is_some_and(|disk| disk.is_stalled);
+            |known: &VoterHealthRecord| known.resources.disk.is_some_and(|disk| disk.is_stalled);
         self.lock().values().any(|known| !known.is_silent() && is_stalled(known))
     }
 
     /// Whether there is no majority without such a voter.
     pub(super) fn majority_waits_for_space(&self) -> bool {
-        let follows = |it: &&VoterHealthRecord| {
-            !it.is_silent() && it.room.disk.is_none_or(|disk| !disk.is_stalled)
+        let follows = |record: &&VoterHealthRecord| {
+            !record.is_silent() && record.resources.disk.is_none_or(|disk| !disk.is_stalled)
         };
         let following = 1 + self.lock().values().filter(follows).count();
         self.knows_stalled_voter() && 2 * following <= 1 + self.peers.voters().len()
@@ -255,17 +261,17 @@ impl HealthMonitor {
         let ((me, voters), leader) = (self.peers.me_and_voters(), self.peers.leader());
         let (count, mut is_memory_spent) = (voters.len(), false);
         let answering = voters.into_iter().filter_map(|voter| {
-            let room = match self.of(voter.id) {
+            let resources = match self.get(voter.id) {
                 _ if voter.id == me => {
-                    VoterDiskAndMemory { disk: self.disk.room(), is_memory_spent: false }
+                    VoterDiskAndMemory { disk: self.disk.disk_space(), is_memory_spent: false }
                 }
                 Some(known) if known.is_silent() => return None,
                 known => known.map(|known| known.recent_space(Instant::now())).unwrap_or_default(),
             };
-            is_memory_spent |= room.is_memory_spent;
-            Some((voter, room.disk))
+            is_memory_spent |= resources.is_memory_spent;
+            Some((voter, resources.disk))
         });
-        let budget = DiskBudget::of(answering.collect(), count, leader.as_ref());
+        let budget = DiskBudget::new(answering.collect(), count, leader.as_ref());
         *self.budget() = budget;
         self.is_memory_spent.store(is_memory_spent, Ordering::Relaxed);
     }
@@ -300,23 +306,23 @@ impl HealthMonitor {
     }
 
     /// Returns when a caller waits for the clocks to be compared.
-    pub(super) async fn clock_wanted(&self) {
+    pub(super) async fn wait_for_clock_request(&self) {
         self.clock_wanted.notified().await;
     }
 
     /// Stores the result of a comparison of the clocks.
-    pub(super) fn judge_clock(&self, verdict: ClockSkew, former_leader_lag_ms: u64) {
+    pub(super) fn store_clock_comparison(&self, verdict: ClockSkew, former_leader_lag_ms: u64) {
         self.former_leader_lag_ms.store(former_leader_lag_ms, Ordering::Relaxed);
         self.wall_clock.send_replace(verdict);
     }
 
     /// The facts that are known about another voter.
-    pub(crate) fn of(&self, voter: PeerId) -> Option<VoterHealthRecord> {
+    pub(crate) fn get(&self, voter: PeerId) -> Option<VoterHealthRecord> {
         self.lock().get(&voter).copied()
     }
 
     /// Notes how far a voter's wall clock is ahead; `None` if the voter didn't respond in time.
-    pub(super) fn note_clock(&self, voter: PeerId, ahead_ms: Option<i64>) {
+    pub(super) fn record_clock(&self, voter: PeerId, ahead_ms: Option<i64>) {
         let now = Instant::now();
         let mut voters = self.lock();
         let known = voters.entry(voter).or_insert_with(|| VoterHealthRecord::new(now));
@@ -327,15 +333,15 @@ impl HealthMonitor {
     }
 
     /// Asks a node for its disk space.
-    pub(crate) async fn ask_disk_space(&self, peer: &Peer) -> Option<VoterDiskSpace> {
-        match self.peers.ask(peer, Request::Room.encode(), RESPONSE_TIMEOUT).await {
-            Ok(Response::Room(_, space)) => space.disk,
+    pub(crate) async fn query_disk_space(&self, peer: &Peer) -> Option<VoterDiskSpace> {
+        match self.peers.send_request(peer, Request::Resources.encode(), RESPONSE_TIMEOUT).await {
+            Ok(Response::Resources(_, space)) => space.disk,
             _ => None,
         }
     }
 
     /// Asks every other voter about its health.
-    pub(crate) async fn ask_voters(&self) {
+    pub(crate) async fn request_from_voters(&self) {
         let (others, now) = (self.peers.voters(), Instant::now());
         {
             let mut known = self.lock();
@@ -345,19 +351,20 @@ impl HealthMonitor {
             }
         }
 
-        let mut asked = self.peers.ask_each(others, &Request::Room.encode(), RESPONSE_TIMEOUT);
-        while let Some(Ok((peer, response))) = asked.join_next().await {
+        let mut requests =
+            self.peers.request_from_each(others, &Request::Resources.encode(), RESPONSE_TIMEOUT);
+        while let Some(Ok((peer, response))) = requests.join_next().await {
             if !matches!(response, Err(NoResponse::Unreachable | NoResponse::Lost))
                 && let Some(known) = self.lock().get_mut(&peer.id)
             {
-                known.hear(response.ok().as_ref(), Instant::now());
+                known.record_response(response.ok().as_ref(), Instant::now());
             }
         }
         self.update_budget();
     }
 
     /// Notes that a voter's disk takes this long to fsync the log.
-    pub(crate) fn note_slow_disk(&self, voter: PeerId, sync_ms: u64) {
+    pub(crate) fn record_slow_disk(&self, voter: PeerId, sync_ms: u64) {
         let mut slow = self.slow_disks.lock().expect("nothing panics while the disks are locked");
         slow.retain(|_, (at, _)| at.elapsed() < SLOW_FOR);
         slow.insert(voter, (Instant::now(), sync_ms));
@@ -371,12 +378,12 @@ impl HealthMonitor {
 
     /// Notifies all other nodes that this node is short of memory, or no longer is. Doesn't wait for their responses.
     pub(super) fn report_memory_lack(&self, lack: Option<LowMemory>) {
-        let request = Request::MemoryLack(lack).encode();
-        self.peers.ask_each(self.peers.all(), &request, RESPONSE_TIMEOUT).detach_all();
+        let request = Request::LowMemory(lack).encode();
+        self.peers.request_from_each(self.peers.all(), &request, RESPONSE_TIMEOUT).detach_all();
     }
 
     /// Notes that a node is short of memory, or no longer is.
-    pub(crate) fn note_memory_lack(&self, node: PeerId, lack: Option<LowMemory>) {
+    pub(crate) fn record_memory_lack(&self, node: PeerId, lack: Option<LowMemory>) {
         let mut lacks = self.memory_lacks();
         lacks.retain(|id, (at, _)| at.elapsed() < SILENCE_MAX && *id != node);
         lacks.extend(lack.map(|lack| (node, (Instant::now(), lack))));
@@ -432,7 +439,7 @@ impl HealthMonitor {
 /// Asks the other voters repeatedly until the future is dropped.
 async fn watch(health: Arc<HealthMonitor>) {
     loop {
-        health.ask_voters().await;
+        health.request_from_voters().await;
         sleep(CHECK_INTERVAL).await;
     }
 }
@@ -445,7 +452,7 @@ mod tests {
     fn a_voter_with_clearly_more_than_it_needs_has_headroom() {
         let has_room = |free_bytes, wanted_bytes| {
             VoterDiskAndClock { free_bytes, wanted_bytes, ..VoterDiskAndClock::default() }
-                .has_room()
+                .has_disk_headroom()
         };
         assert_eq!(has_room(Some(99), 100), Some(false));
         assert_eq!(has_room(Some(100), 100), None, "it would be short itself in no time");
@@ -461,7 +468,7 @@ mod tests {
         let mut known = VoterHealthRecord::new(now);
         let full =
             VoterDiskAndMemory { disk: Some(VoterDiskSpace::default()), is_memory_spent: true };
-        known.hear(Some(&Response::Room(VoterDiskAndClock::default(), full)), now);
+        known.record_response(Some(&Response::Resources(VoterDiskAndClock::default(), full)), now);
         known.last_contact_at = now + SILENCE_MAX;
         assert_eq!(known.recent_space(now + CHECK_INTERVAL), full);
         assert_eq!(known.recent_space(now + SILENCE_MAX), VoterDiskAndMemory::default());

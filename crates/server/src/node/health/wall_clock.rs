@@ -48,10 +48,10 @@ impl ClockSkew {
     /// median counts: if two clocks disagree, nobody can say which is wrong, and one voter has to lead. The median
     /// is that of all voters' clocks. While the unknown clocks could put it on either side of the limit,
     /// the earlier decision stays.
-    fn judged(self, others: &[Option<i64>]) -> Self {
-        let heard: Vec<i64> = others.iter().flatten().copied().collect();
+    fn reevaluated(self, others: &[Option<i64>]) -> Self {
+        let offsets: Vec<i64> = others.iter().flatten().copied().collect();
         let with_unreachable_by_udp = |clock: i64| {
-            let all = others.iter().map(move |heard| heard.unwrap_or(clock));
+            let all = others.iter().map(move |offset| offset.unwrap_or(clock));
             nearest_median(all.chain([0]).collect())
         };
         let (least, greatest) =
@@ -67,16 +67,16 @@ impl ClockSkew {
         let ahead_ms = match verdict {
             // The value on which the earlier decision rests.
             None if self.is_aside => self.ahead_ms,
-            None | Some(_) if heard.is_empty() && !others.is_empty() => None,
+            None | Some(_) if offsets.is_empty() && !others.is_empty() => None,
             None | Some(_) => {
-                Some(nearest_median(heard.into_iter().chain([0]).collect()).saturating_neg())
+                Some(nearest_median(offsets.into_iter().chain([0]).collect()).saturating_neg())
             }
         };
         Self { ahead_ms, is_aside: verdict.unwrap_or(self.is_aside) }
     }
 }
 
-/// How far the present of another leader may be behind this node's, ms. `others` is as in [`ClockSkew::judged`], and
+/// How far the present of another leader may be behind this node's, ms. `others` is as in [`ClockSkew::reevaluated`], and
 /// `present_ms` is how far the present is ahead of this machine's clock. A leader uses its own clock only if that agrees with the
 /// others, and an unknown clock may be just close enough.
 fn former_leader_lag_ms(others: &[Option<i64>], present_ms: i64) -> u64 {
@@ -118,7 +118,7 @@ impl ClockSkewMonitor {
             status.mark_unchanged();
             let before = self.health.wall_clock();
             let now = self.compare(before).await;
-            self.replica.stand_aside(now.is_aside);
+            self.replica.pause_candidacy(now.is_aside);
             if now.is_aside {
                 if reminded_at.is_none_or(|at| at.elapsed() >= REMINDER) {
                     reminded_at = Some(Instant::now());
@@ -135,7 +135,7 @@ impl ClockSkewMonitor {
             }
             tokio::select! {
                 biased;
-                () = self.health.clock_wanted() => {}
+                () = self.health.wait_for_clock_request() => {}
                 () = next_comparison(&mut status, self.clock.is_known()) => {}
             }
         }
@@ -147,41 +147,42 @@ impl ClockSkewMonitor {
         let own = self.clock.read_machine();
         let Some(others) = self.others(own).await else {
             let skew = ClockSkew { ahead_ms: None, ..before };
-            self.health.judge_clock(skew, AGREE_MS);
+            self.health.store_clock_comparison(skew, AGREE_MS);
             return skew;
         };
         self.clock.compare(own, &others);
         if self.clock.is_known() && !self.clock.is_agreed() {
             // The slower clock may be the wrong one, and the leader may know better.
-            self.clock.note_passed(self.replica.look(|machine| machine.state().wall().0));
+            self.clock.record_passed(self.replica.read_machine(|machine| machine.state().wall().0));
         }
 
         let present_ms = difference_ms(self.clock.wall_ms(), own.at(self.clock.monotonic_ms()));
-        let skew = before.judged(&others);
-        self.health.judge_clock(skew, former_leader_lag_ms(&others, present_ms));
+        let skew = before.reevaluated(&others);
+        self.health.store_clock_comparison(skew, former_leader_lag_ms(&others, present_ms));
         skew
     }
 
-    /// See [`ClockSkew::judged`]; `None` if this node isn't a voter.
+    /// See [`ClockSkew::reevaluated`]; `None` if this node isn't a voter.
     async fn others(self: &Arc<Self>, own: Reading) -> Option<Vec<Option<i64>>> {
         let status = self.replica.status().borrow().clone();
         let me = status.me.id;
         status.voters.iter().find(|voter| voter.id == me)?;
-        let mut asked = JoinSet::new();
+        let mut requests = JoinSet::new();
         for voter in status.voters.into_iter().filter(|voter| voter.id != me) {
             let this = Arc::clone(self);
-            asked.spawn(async move {
+            requests.spawn(async move {
                 let ahead_ms = this.ahead_of(own, &voter).await;
-                this.health.note_clock(voter.id, ahead_ms);
+                this.health.record_clock(voter.id, ahead_ms);
                 ahead_ms
             });
         }
-        Some(asked.join_all().await)
+        Some(requests.join_all().await)
     }
 
     async fn ahead_of(&self, own: Reading, voter: &Peer) -> Option<i64> {
         let (asked_ms, asked_at) = (own.at(self.clock.monotonic_ms()), Instant::now());
-        let response = self.peers.ask(voter, Request::WallClock.encode(), RESPONSE_TIMEOUT).await;
+        let response =
+            self.peers.send_request(voter, Request::WallClock.encode(), RESPONSE_TIMEOUT).await;
         let round_trip = asked_at.elapsed();
         let Ok(Response::WallClock { wall_ms }) = response else { return None };
         let mine_ms = asked_ms.saturating_add(whole_ms(round_trip / 2));
@@ -208,7 +209,7 @@ mod tests {
     use super::*;
 
     fn judged(others: &[i64]) -> ClockSkew {
-        ClockSkew::default().judged(&heard(others))
+        ClockSkew::default().reevaluated(&heard(others))
     }
 
     fn heard(others: &[i64]) -> Vec<Option<i64>> {
@@ -238,15 +239,15 @@ mod tests {
     #[test]
     fn a_corrected_clock_must_be_close_to_lead_again() {
         let aside = judged(&[2_000, 2_000]);
-        assert!(aside.judged(&heard(&[501, 501])).is_aside);
-        assert!(!aside.judged(&heard(&[500, 500])).is_aside);
+        assert!(aside.reevaluated(&heard(&[501, 501])).is_aside);
+        assert!(!aside.reevaluated(&heard(&[500, 500])).is_aside);
     }
 
     #[test]
     fn a_node_that_hears_nobody_keeps_its_verdict() {
         let aside = judged(&[2_000, 2_000]);
-        assert!(aside.judged(&[None, None]).is_aside);
-        assert_eq!(ClockSkew::default().judged(&[None, None]), ClockSkew::default());
+        assert!(aside.reevaluated(&[None, None]).is_aside);
+        assert_eq!(ClockSkew::default().reevaluated(&[None, None]), ClockSkew::default());
     }
 
     // Situation: some voters' clocks are unknown. Claim: the decision only changes if it would change whatever
@@ -254,16 +255,19 @@ mod tests {
     #[test]
     fn clocks_that_were_not_heard_may_be_on_either_side() {
         let fine = ClockSkew::default();
-        assert!(!fine.judged(&[Some(60_000), None]).is_aside, "the third may agree with this one");
+        assert!(
+            !fine.reevaluated(&[Some(60_000), None]).is_aside,
+            "the third may agree with this one"
+        );
         let two_of_five = [Some(60_000), Some(60_000), None, None];
-        assert!(!fine.judged(&two_of_five).is_aside, "two more may agree with this one");
+        assert!(!fine.reevaluated(&two_of_five).is_aside, "two more may agree with this one");
         let three_of_five = [Some(60_000), Some(60_000), Some(60_000), None];
-        assert!(fine.judged(&three_of_five).is_aside, "three of five are a majority");
-        assert!(!fine.judged(&[Some(60_000), Some(-60_000), None]).is_aside);
+        assert!(fine.reevaluated(&three_of_five).is_aside, "three of five are a majority");
+        assert!(!fine.reevaluated(&[Some(60_000), Some(-60_000), None]).is_aside);
         let aside = judged(&[60_000, 60_000]);
-        assert_eq!(aside.judged(&[Some(60_000), None]), aside, "nothing speaks for this one");
+        assert_eq!(aside.reevaluated(&[Some(60_000), None]), aside, "nothing speaks for this one");
         assert_eq!(
-            aside.judged(&[Some(100), None]),
+            aside.reevaluated(&[Some(100), None]),
             ClockSkew { ahead_ms: Some(0), is_aside: false },
             "two of three agree"
         );

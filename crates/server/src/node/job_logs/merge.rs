@@ -54,7 +54,8 @@ impl PagePlan {
     pub(super) fn new(logs: &[StoredLog], only: Option<Token>, start: PageStart) -> Self {
         let is_wanted = |token: Token| only.is_none_or(|only| only == token);
         let ranges = logs.iter().filter(|log| is_wanted(log.header.token));
-        let ranges = ranges.flat_map(|log| log.ranges.iter().map(|it| (log.header.token, it)));
+        let ranges =
+            ranges.flat_map(|log| log.ranges.iter().map(|range| (log.header.token, range)));
         let (first, offset) = match start {
             PageStart::Offset(offset) => (only.unwrap_or(Token(0)), offset),
             PageStart::Tail(mut bytes) => {
@@ -85,8 +86,9 @@ impl PagePlan {
                 break;
             }
         }
-        let later =
-            only.and_then(|only| logs.iter().map(|it| it.header.token).find(|it| *it > only));
+        let later = only.and_then(|only| {
+            logs.iter().map(|stored_log| stored_log.header.token).find(|token| *token > only)
+        });
         Self { windows, is_cut, later }
     }
 
@@ -95,8 +97,10 @@ impl PagePlan {
         fragments.sort_by_key(|fragment| (fragment.token, fragment.offset));
         let mut page = LogPage { next: self.later.map(|token| (token, 0)), ..LogPage::default() };
         for (index, (token, window)) in self.windows.iter().enumerate() {
-            let own = &fragments[fragments.partition_point(|it| it.token < *token)..];
-            let mut runs = runs(own.iter().take_while(|it| it.token == *token), window);
+            let own =
+                &fragments[fragments.partition_point(|log_fragment| log_fragment.token < *token)..];
+            let mut runs =
+                runs(own.iter().take_while(|log_fragment| log_fragment.token == *token), window);
             let (mut at, mut end) = (window.start, window.end);
             // A page neither begins nor ends inside a character.
             if let Some((offset, bytes)) = runs.first_mut().filter(|run| run.0 == at && at > 0) {
@@ -128,12 +132,12 @@ impl PagePlan {
 }
 
 /// The parts of `wanted` that `stored` has, and the other parts. Both arguments are in ascending order.
-pub(super) fn split(wanted: &[Range<u64>], stored: &[Range<u64>]) -> [Vec<Range<u64>>; 2] {
+pub(super) fn split(needed: &[Range<u64>], stored: &[Range<u64>]) -> [Vec<Range<u64>>; 2] {
     let (mut found, mut missing) = (Vec::new(), Vec::new());
-    for range in wanted {
+    for range in needed {
         let mut at = range.start;
-        let overlapping = &stored[stored.partition_point(|it| it.end <= range.start)..];
-        for part in overlapping.iter().take_while(|it| it.start < range.end) {
+        let overlapping = &stored[stored.partition_point(|stored| stored.end <= range.start)..];
+        for part in overlapping.iter().take_while(|item| item.start < range.end) {
             missing.extend((at < part.start).then_some(at..part.start));
             found.push(at.max(part.start)..range.end.min(part.end));
             at = part.end;

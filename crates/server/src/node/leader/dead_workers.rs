@@ -22,7 +22,7 @@ use tokio::{
 };
 
 use crate::node::{
-    leases::{SuspectWorkers, is_storm},
+    leases::{SuspectWorkers, is_mass_failure},
     local_state::Machine,
     members::{Gossip, MemberState, WorkerMember, WorkerSessionEvent, WorkerSessions},
     peers::{PeerClient, Request, Response, SessionDownVote},
@@ -50,7 +50,7 @@ pub(in crate::node) struct DeadWorkerReaper {
     gossip: Gossip,
     sessions: Arc<WorkerSessions>,
     requests: Arc<RequestExecutor>,
-    missed: Arc<SuspectWorkers>,
+    suspect_workers: Arc<SuspectWorkers>,
 }
 
 impl DeadWorkerReaper {
@@ -63,7 +63,7 @@ impl DeadWorkerReaper {
     ) -> Self {
         let Shared { replica, peers, .. } = shared.clone();
         let (sessions, requests) = (Arc::clone(sessions), Arc::clone(requests));
-        Self { replica, peers, gossip, sessions, requests, missed: Arc::clone(missed) }
+        Self { replica, peers, gossip, sessions, requests, suspect_workers: Arc::clone(missed) }
     }
 
     /// Ends each session as soon as a majority agrees, until the future is dropped.
@@ -74,7 +74,7 @@ impl DeadWorkerReaper {
             tokio::select! {
                 biased;
                 event = events.recv() => match event {
-                    Ok(WorkerSessionEvent::Down { name, .. }) => self.missed.on_down(&name),
+                    Ok(WorkerSessionEvent::Down { name, .. }) => self.suspect_workers.on_down(&name),
                     Err(RecvError::Closed) => return,
                     _ => {}
                 },
@@ -87,11 +87,11 @@ impl DeadWorkerReaper {
     /// undecided.
     async fn decide(self: &Arc<Self>) -> bool {
         let workers = self.gossip.workers();
-        let fallen = fallen(&workers);
+        let fallen = individually_dead_workers(&workers);
         if fallen.is_empty() {
             return true;
         }
-        let holding = self.replica.look(|machine| machine.state().sessions());
+        let holding = self.replica.read_machine(|machine| machine.state().sessions());
         let is_fallen = |session: &SessionView| {
             let is_its = |member: &&WorkerMember| {
                 session.worker.as_str() == member.name && session.session == member.session
@@ -112,7 +112,7 @@ impl DeadWorkerReaper {
                 tracing::info!(%worker, session, reason, "a worker is down: its jobs go to other workers");
                 let down =
                     EncodedCommands::one(&Command::WorkerDown(WorkerDown { worker, session }));
-                let done = this.requests.carry_out(down, Instant::now() + COMMIT_TIMEOUT);
+                let done = this.requests.execute(down, Instant::now() + COMMIT_TIMEOUT);
                 matches!(timeout(COMMIT_TIMEOUT, done).await, Ok(Ok(_)))
             });
         }
@@ -123,18 +123,18 @@ impl DeadWorkerReaper {
     async fn is_agreed_down(&self, worker: &WorkerId, session: u64) -> bool {
         let cluster_size = self.replica.status().borrow().voters.len();
         let request = Request::WorkerDown { worker: worker.clone(), session }.encode();
-        let mut asked = self.peers.ask_each(self.peers.voters(), &request, ASK_TIMEOUT);
-        let mut votes = vec![self.missed.vote_on(&self.sessions, worker, session)];
+        let mut requests = self.peers.request_from_each(self.peers.voters(), &request, ASK_TIMEOUT);
+        let mut votes = vec![self.suspect_workers.vote_on(&self.sessions, worker, session)];
         // A voter that has died together with the worker must not delay the result.
         while result_of(&votes, cluster_size).is_none()
-            && let Some(Ok((_, response))) = asked.join_next().await
+            && let Some(Ok((_, response))) = requests.join_next().await
         {
             if let Ok(Response::WorkerDown(vote)) = response {
                 votes.push(vote);
             }
         }
         // The request also makes a voter check the worker, and remember that it lives.
-        asked.detach_all();
+        requests.detach_all();
         result_of(&votes, cluster_size) == Some(true)
     }
 }
@@ -151,7 +151,7 @@ fn result_of(votes: &[SessionDownVote], cluster_size: usize) -> Option<bool> {
 /// The command workers that are down and didn't fail in a storm. In a storm, more than a quarter of the command workers,
 /// and at least three, fail within five seconds: then something else is wrong. Suspected command workers count
 /// as failing, so that the first of many isn't taken for a single failure.
-fn fallen(workers: &[WorkerMember]) -> Vec<&WorkerMember> {
+fn individually_dead_workers(workers: &[WorkerMember]) -> Vec<&WorkerMember> {
     let in_state = |state| workers.iter().filter(move |worker| worker.state == state);
     let alive = in_state(MemberState::Alive).count();
     let fell_alone = |one: &&WorkerMember| {
@@ -160,7 +160,7 @@ fn fallen(workers: &[WorkerMember]) -> Vec<&WorkerMember> {
         let suspected = in_state(MemberState::Suspect);
         let (falling, steady): (Vec<_>, Vec<_>) = suspected.partition(is_beside);
         let together = in_state(MemberState::Down).filter(is_beside).count() + falling.len();
-        !is_storm(together, alive + steady.len())
+        !is_mass_failure(together, alive + steady.len())
     };
     in_state(MemberState::Down).filter(fell_alone).collect()
 }
@@ -174,7 +174,7 @@ mod tests {
     }
 
     fn names(workers: &[WorkerMember]) -> Vec<&str> {
-        fallen(workers).into_iter().map(|worker| worker.name.as_str()).collect()
+        individually_dead_workers(workers).into_iter().map(|worker| worker.name.as_str()).collect()
     }
 
     #[test]

@@ -70,7 +70,7 @@ impl FinishedJobEvictor {
     }
 
     async fn set_shortage(&self, is_short: bool) {
-        if self.replica.look(|machine| machine.state().is_short_of_space()) != is_short {
+        if self.replica.read_machine(|machine| machine.state().is_short_of_space()) != is_short {
             self.propose(&Command::SetShortage(is_short)).await;
         }
     }
@@ -80,7 +80,7 @@ impl FinishedJobEvictor {
             // That voter can't work through the log, but it may have space for a snapshot of the state as it is now.
             self.replica.reclaim_space();
         }
-        let disk = if self.health.may_hand_over_for_disk() {
+        let disk = if self.health.may_transfer_for_disk() {
             Pressure::None
         } else {
             self.health.disk_pressure(0)
@@ -93,10 +93,13 @@ impl FinishedJobEvictor {
     async fn pressure_of_learners(&self) -> Pressure {
         let learners = self.replica.status().borrow().learners.clone();
         for learner in learners {
-            let space = self.health.ask_disk_space(&learner).await;
+            let space = self.health.query_disk_space(&learner).await;
             // Nothing helps a disk that is too small for an empty queue.
-            let least_bytes = |it: &VoterDiskSpace| it.needed_bytes(DiskFootprint::default());
-            if space.is_some_and(|it| it.is_stalled && it.total_bytes >= least_bytes(&it)) {
+            let least_bytes =
+                |disk_space: &VoterDiskSpace| disk_space.needed_bytes(DiskFootprint::default());
+            if space.is_some_and(|disk_space| {
+                disk_space.is_stalled && disk_space.total_bytes >= least_bytes(&disk_space)
+            }) {
                 self.replica.reclaim_space();
                 return Pressure::Evicting;
             }
@@ -111,8 +114,9 @@ impl FinishedJobEvictor {
         }
         let mut steps = self.evict(STEPS_MAX, pressure >= Pressure::NoAdds).await;
         if steps < STEPS_MAX && self.pressure() == Pressure::Evicting {
-            let old =
-                self.replica.look(|it| it.state().results_older_than(RESULTS_STAY_MS, STEPS_MAX));
+            let old = self.replica.read_machine(|machine| {
+                machine.state().results_older_than(RESULTS_STAY_MS, STEPS_MAX)
+            });
             if old > 0 {
                 steps += self.evict(old, true).await;
             }
@@ -133,7 +137,7 @@ impl FinishedJobEvictor {
         if pressure < Pressure::NoAdds {
             return false;
         }
-        let (set, is_small) = self.replica.look(|machine| {
+        let (set, is_small) = self.replica.read_machine(|machine| {
             let state = machine.state();
             let large = state.set_to_evict(false);
             let small = large.is_none().then(|| state.small_set_to_evict(cursor)).flatten();
@@ -146,9 +150,12 @@ impl FinishedJobEvictor {
     }
 
     /// Returns the number of steps that the eviction took.
-    async fn evict(&self, most: u32, with_results: bool) -> u32 {
-        match self.propose(&Command::MakeRoom(EvictFinishedJobs { most, with_results })).await {
-            Some(CommandReply::RoomMade(steps)) => steps,
+    async fn evict(&self, max_jobs: u32, with_results: bool) -> u32 {
+        match self
+            .propose(&Command::EvictFinishedJobs(EvictFinishedJobs { max_jobs, with_results }))
+            .await
+        {
+            Some(CommandReply::Evicted(steps)) => steps,
             _ => 0,
         }
     }

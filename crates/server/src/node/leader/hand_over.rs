@@ -70,7 +70,7 @@ impl LeaderTransfer {
     pub(crate) async fn resign(&self) {
         self.announce().await;
         sleep(self.replica.resign()).await;
-        self.lead_on();
+        self.cancel_transfer();
     }
 
     /// Hands over to the voter of this name.
@@ -86,9 +86,9 @@ impl LeaderTransfer {
         if self.announce().await.is_none() {
             return Err(ChangeError::NotLeader { leader: None });
         }
-        let handed = self.replica.hand_over_to(to, TRANSFER_TIMEOUT).await;
+        let handed = self.replica.transfer_leadership_to(to, TRANSFER_TIMEOUT).await;
         if handed.is_err() {
-            self.lead_on();
+            self.cancel_transfer();
         }
         handed
     }
@@ -102,14 +102,14 @@ impl LeaderTransfer {
         let Some(answered) = self.announce().await else { return false };
         let candidates = self.candidates(&answered).into_iter().filter(may_lead).collect();
         let Some(to) = successor(candidates, tried) else {
-            self.lead_on();
+            self.cancel_transfer();
             return false;
         };
         // Remembered first: the caller may be gone before a try that fails is over.
         tried.insert(to.clone());
-        let is_over = self.replica.hand_over_to(&to, timeout).await.is_ok();
+        let is_over = self.replica.transfer_leadership_to(&to, timeout).await.is_ok();
         if !is_over {
-            self.lead_on();
+            self.cancel_transfer();
         }
         is_over
     }
@@ -118,12 +118,12 @@ impl LeaderTransfer {
     /// `None` if this node doesn't lead.
     async fn announce(&self) -> Option<Vec<String>> {
         let Route::Here { term } = self.routing.route() else { return None };
-        self.changes.note_resignation(term);
+        self.changes.record_resignation(term);
         let voters = self.peers.voters();
         let request = Request::Resigning { term }.encode();
-        let mut told = self.peers.ask_each(self.peers.all(), &request, NOTICE_TIMEOUT);
+        let mut notices = self.peers.request_from_each(self.peers.all(), &request, NOTICE_TIMEOUT);
         let mut answered = Vec::new();
-        while let Some(Ok((peer, response))) = told.join_next().await {
+        while let Some(Ok((peer, response))) = notices.join_next().await {
             let is_there = !matches!(response, Err(NoResponse::Unreachable | NoResponse::Lost));
             if is_there && voters.contains(&peer) {
                 answered.push(peer.label);
@@ -133,7 +133,7 @@ impl LeaderTransfer {
     }
 
     /// Withdraws the announcement, if this node still leads.
-    fn lead_on(&self) {
+    fn cancel_transfer(&self) {
         if let Route::Here { term } = self.routing.route() {
             self.changes.withdraw_resignation(term);
         }
@@ -146,13 +146,16 @@ impl LeaderTransfer {
         let voters = peers.into_iter().filter(|known| known.is_voter && known.peer.id != me);
         let mut candidates: Vec<_> = voters
             .map(|known| TransferCandidate {
-                place: answered.iter().position(|label| *label == known.peer.label),
-                has_room: self.health.of(known.peer.id).and_then(|known| known.has_room()),
+                rank: answered.iter().position(|label| *label == known.peer.label),
+                has_room: self
+                    .health
+                    .get(known.peer.id)
+                    .and_then(|known| known.has_disk_headroom()),
                 label: known.peer.label,
                 match_index: known.match_index,
             })
             .collect();
-        candidates.sort_by_key(|candidate| candidate.place.unwrap_or(usize::MAX));
+        candidates.sort_by_key(|candidate| candidate.rank.unwrap_or(usize::MAX));
         candidates
     }
 }
@@ -162,7 +165,7 @@ impl LeaderTransfer {
 struct TransferCandidate {
     label: String,
     /// The voter's position among those that acknowledged the announcement; `None` if it didn't respond.
-    place: Option<usize>,
+    rank: Option<usize>,
     /// The last index that it is known to share with this node.
     match_index: u64,
     /// Whether its disk has space for adds, as far as that is known.
@@ -176,7 +179,7 @@ fn successor(candidates: Vec<TransferCandidate>, tried: &BTreeSet<String>) -> Op
     let best = candidates.into_iter().min_by_key(|candidate| {
         let is_tried = tried.contains(&candidate.label);
         let is_short = candidate.has_room == Some(false);
-        (candidate.place.is_none(), is_tried, is_short, Reverse(candidate.match_index))
+        (candidate.rank.is_none(), is_tried, is_short, Reverse(candidate.match_index))
     });
     best.map(|candidate| candidate.label)
 }
@@ -185,8 +188,8 @@ fn successor(candidates: Vec<TransferCandidate>, tried: &BTreeSet<String>) -> Op
 mod tests {
     use super::*;
 
-    fn candidate(label: &str, place: Option<usize>, match_index: u64) -> TransferCandidate {
-        TransferCandidate { label: label.to_owned(), place, match_index, has_room: None }
+    fn candidate(label: &str, rank: Option<usize>, match_index: u64) -> TransferCandidate {
+        TransferCandidate { label: label.to_owned(), rank, match_index, has_room: None }
     }
 
     // Situation: two of the four other voters respond. Claim: both are tried before either is tried again, and

@@ -65,11 +65,11 @@ impl StepDown {
 
     async fn find_disk_space(&self) {
         let disk = self.health.disk();
-        self.health.ask_voters().await;
+        self.health.request_from_voters().await;
         let may_try = self.may_try() && self.hand_over.knows_voter_with_disk_space();
         disk.refuse(!may_try);
         if may_try {
-            self.note_try();
+            self.record_try();
             tracing::warn!("the disk is nearly full: handing over to a voter with enough space");
             disk.refuse(!self.hand_over.to_voter_with_disk_space().await);
         }
@@ -80,7 +80,7 @@ impl StepDown {
         tried_at.is_none_or(|at| at.elapsed() >= HAND_OVER_EVERY)
     }
 
-    fn note_try(&self) {
+    fn record_try(&self) {
         *self.tried_at.lock().expect("nothing panics while the time is locked") =
             Some(Instant::now());
     }

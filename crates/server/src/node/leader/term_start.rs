@@ -99,7 +99,7 @@ impl TermStart {
         let is_new = last_stamp == Stamp::default();
         // The clock begins afterwards, because no worker can renew its lease meanwhile.
         let switch = if is_new {
-            self.upgrade.ask_founders().await;
+            self.upgrade.query_founders().await;
             None
         } else {
             self.wait_until_servable(term).await
@@ -108,23 +108,23 @@ impl TermStart {
         // This waits only if the node has just started. Its own clock may be wrong.
         self.health.wait_for_present(Instant::now() + CLOCK_TIMEOUT).await;
         if !is_new {
-            self.agreed_clock.note_passed(last_stamp.wall.0);
+            self.agreed_clock.record_passed(last_stamp.wall.0);
         }
 
         // A restarted node has only just applied its log, so it can't tell how long the queue was idle. Before a switch, no
         // leader has made up for that restart yet.
         let knows_idle_time = self.routing.has_caught_up() && switch.is_none();
-        let idle_ms = knows_idle_time.then(|| self.replica.look(Machine::idle_ms));
+        let idle_ms = knows_idle_time.then(|| self.replica.read_machine(Machine::idle_ms));
         self.clock().begin(term, last_stamp, idle_ms);
         if is_new {
             self.found(term).await;
         }
 
         let Some(lost) = self.clock().lost(term) else { return };
-        let take_over = Command::TakeOver(BeginTerm { term, lost_ms: self.lost_ms(lost) });
+        let take_over = Command::BeginTerm(BeginTerm { term, lost_ms: self.lost_ms(lost) });
         if let Some(version) = switch {
             // In one entry, because requests may already be waiting for the switch.
-            self.commit(term, &[Command::Switch(version), take_over]).await;
+            self.commit(term, &[Command::SwitchVersion(version), take_over]).await;
         } else {
             self.append(term, &[take_over]).await;
         }
@@ -149,7 +149,7 @@ impl TermStart {
     /// Writes the first entry of a new cluster. `hold_upgrade` keeps it at the oldest version that is served.
     pub(in crate::node) async fn found(&self, term: u64) {
         let version = self.upgrade.next().map_or(Version::OLDEST_SERVED, Version);
-        let mut commands = vec![Command::Switch(version)];
+        let mut commands = vec![Command::SwitchVersion(version)];
         commands.extend(self.founds_closed.then(close));
         self.commit(term, &commands).await;
     }
@@ -162,7 +162,7 @@ impl TermStart {
                     to = next,
                     "all servers support a later version of the log: switching"
                 );
-                let switch = EncodedCommands::one(&Command::Switch(Version(next)));
+                let switch = EncodedCommands::one(&Command::SwitchVersion(Version(next)));
                 let submitted = self.requests.propose(switch, Instant::now() + COMMIT_TIMEOUT);
                 if !matches!(timeout(COMMIT_TIMEOUT, submitted).await, Ok(Ok(_))) {
                     tracing::warn!(
@@ -190,7 +190,7 @@ impl TermStart {
         let deadline = Instant::now() + TIMEOUT;
         let index = timeout_at(deadline, self.replica.term_start_index()).await.ok()?.ok()?;
         timeout_at(deadline, self.replica.wait_applied(index)).await.ok()?.ok()?;
-        Some(self.replica.look(|machine| {
+        Some(self.replica.read_machine(|machine| {
             machine.publish_deadlines();
             let state = machine.state();
             Stamp { clock: state.clock(), wall: state.wall() }

@@ -43,7 +43,7 @@ impl TickProposer {
         let mut deadlines = self.deadlines.clone();
         loop {
             let outstanding = *deadlines.borrow_and_update();
-            let replicated = self.replica.look(|machine| machine.state().clock());
+            let replicated = self.replica.read_machine(|machine| machine.state().clock());
             let now = self.requests.cluster_clock().stamp(term);
             match now.and_then(|now| until_tick(outstanding, replicated, now)) {
                 None => {
@@ -148,7 +148,12 @@ mod tests {
     /// Limits of a day each, so that only the deadlines that a test sets fall due.
     fn limits() -> Limits {
         let day = 86_400_000;
-        Limits { retention_ms: day, memory_ms: day, worker_ms: day, ..Limits::default() }
+        Limits {
+            retention_ms: day,
+            operation_retention_ms: day,
+            worker_retention_ms: day,
+            ..Limits::default()
+        }
     }
 
     fn rate_of_one() -> Command {
@@ -171,21 +176,26 @@ mod tests {
             ("a lease and nothing after it", limits(), granted(), 30_000, 30),
             (
                 "an operation that is remembered",
-                Limits { memory_ms: 5_500, ..limits() },
+                Limits { operation_retention_ms: 5_500, ..limits() },
                 vec![rate_of_one()],
                 5_500,
                 6,
             ),
             (
                 "a worker that holds nothing",
-                Limits { worker_ms: 3_500, retention_ms: 2_000, tombstone_floor_ms: 0, ..limits() },
+                Limits {
+                    worker_retention_ms: 3_500,
+                    retention_ms: 2_000,
+                    tombstone_floor_ms: 0,
+                    ..limits()
+                },
                 [granted(), vec![complete("a", 2)]].concat(),
                 3_500,
                 4,
             ),
             (
                 "a worker that holds a job is looked at once in a while",
-                Limits { worker_ms: 1, ..limits() },
+                Limits { worker_retention_ms: 1, ..limits() },
                 granted(),
                 50,
                 50,

@@ -23,7 +23,7 @@ pub(in crate::node) struct LocalHealth(Mutex<Option<Instant>>);
 
 impl LocalHealth {
     /// Notes that a caller is kept waiting.
-    pub(in crate::node) fn note_busy(&self) {
+    pub(in crate::node) fn record_busy(&self) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
     }
 
@@ -51,7 +51,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_node_is_busy_after_a_long_wait_and_while_its_runtime_is_stuck() {
         let (health, runtime) = (LocalHealth::default(), Handle::current());
-        health.note_busy();
+        health.record_busy();
         assert!(health.is_busy(&runtime).await);
         tokio::time::advance(BUSY_FOR).await;
         assert!(!health.is_busy(&runtime).await);

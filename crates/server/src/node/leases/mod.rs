@@ -7,5 +7,5 @@ mod session_votes;
 mod suspects;
 mod watch;
 
-pub(super) use suspects::{Hearing, SuspectWorkers, is_storm};
+pub(super) use suspects::{LivenessAndLoad, SuspectWorkers, is_mass_failure};
 pub use watch::{DisconnectReason, LeaseUpdate, LeaseWatch};

@@ -52,7 +52,8 @@ struct WorkerTiming {
 impl WorkerTiming {
     fn add(&mut self, sample: Duration) {
         if sample <= ROUND_TRIP_MAX {
-            self.shortest[0] = Some(self.shortest[0].map_or(sample, |it| it.min(sample)));
+            self.shortest[0] =
+                Some(self.shortest[0].map_or(sample, |duration| duration.min(sample)));
         }
     }
 
@@ -63,14 +64,14 @@ impl WorkerTiming {
 
 impl RoundTrips {
     /// Notes a call with a token that was granted this long ago.
-    pub(super) fn note_lease_age(&mut self, worker: &WorkerId, age: Duration) {
+    pub(super) fn record_lease_age(&mut self, worker: &WorkerId, age: Duration) {
         if let Some(timing) = self.timing_of(worker) {
             timing.add(age);
         }
     }
 
     /// Notes the start of a waiting heartbeat.
-    pub(super) fn note_heartbeat(&mut self, worker: &WorkerId) {
+    pub(super) fn record_heartbeat(&mut self, worker: &WorkerId) {
         if let Some(timing) = self.timing_of(worker) {
             timing.heartbeat_at = Some(Instant::now());
             if let Some(at) = timing.responded_at.take() {
@@ -81,7 +82,7 @@ impl RoundTrips {
     }
 
     /// Notes the response to a waiting heartbeat.
-    pub(super) fn note_response(&mut self, worker: &WorkerId) {
+    pub(super) fn record_response(&mut self, worker: &WorkerId) {
         if let Some(timing) = self.timing_of(worker) {
             timing.heartbeat_at = None;
             (timing.responded_at, timing.is_check_scheduled) = (Some(Instant::now()), false);
@@ -90,22 +91,29 @@ impl RoundTrips {
 
     /// Whether the current window has already shown that the worker is nearby.
     pub(super) fn is_nearby(&self, worker: &WorkerId) -> bool {
-        self.workers.get(worker).and_then(|it| it.shortest[0]).is_some_and(|it| it <= NEARBY)
+        self.workers
+            .get(worker)
+            .and_then(|worker_timing| worker_timing.shortest[0])
+            .is_some_and(|worker| worker <= NEARBY)
     }
 
     /// The workers that may be distant, and whose waiting heartbeat can be ended to get a better sample.
     pub(super) fn unprobed(&self) -> BTreeSet<WorkerId> {
-        let is_due = |it: &WorkerTiming| {
-            !it.is_probed
-                && it.round_trip().is_none_or(|it| it > NEARBY)
+        let is_due = |worker_timing: &WorkerTiming| {
+            !worker_timing.is_probed
+                && worker_timing.round_trip().is_none_or(|round_trip| round_trip > NEARBY)
                 // Clients back off after an immediate response.
-                && it.heartbeat_at.is_some_and(|at| at.elapsed() > NEARBY)
+                && worker_timing.heartbeat_at.is_some_and(|at| at.elapsed() > NEARBY)
         };
-        self.workers.iter().filter(|(_, it)| is_due(it)).map(|(id, _)| id.clone()).collect()
+        self.workers
+            .iter()
+            .filter(|(_, worker_timing)| is_due(worker_timing))
+            .map(|(id, _)| id.clone())
+            .collect()
     }
 
     /// Notes that a waiting heartbeat is ended to get a sample.
-    pub(super) fn note_probe(&mut self, worker: &WorkerId) {
+    pub(super) fn record_probe(&mut self, worker: &WorkerId) {
         if let Some(timing) = self.workers.get_mut(worker) {
             timing.is_probed = true;
         }
@@ -113,7 +121,7 @@ impl RoundTrips {
 
     /// The round trip to a worker; zero until a response has confirmed it.
     pub(super) fn to(&self, worker: &WorkerId) -> Duration {
-        let confirmed = self.workers.get(worker).filter(|it| it.is_confirmed);
+        let confirmed = self.workers.get(worker).filter(|worker_timing| worker_timing.is_confirmed);
         confirmed.and_then(WorkerTiming::round_trip).unwrap_or_default()
     }
 
@@ -127,7 +135,7 @@ impl RoundTrips {
     pub(super) fn schedule_check(&mut self, worker: &WorkerId) -> bool {
         self.workers
             .get_mut(worker)
-            .is_some_and(|it| !mem::replace(&mut it.is_check_scheduled, true))
+            .is_some_and(|worker_timing| !mem::replace(&mut worker_timing.is_check_scheduled, true))
     }
 
     fn timing_of(&mut self, worker: &WorkerId) -> Option<&mut WorkerTiming> {
@@ -159,16 +167,16 @@ mod tests {
         for times in [[700, 100], [60_000, 100], [700, 600], [60_000, 600]] {
             let [age, round_trip] = times.map(Duration::from_millis);
             let mut trips = RoundTrips::default();
-            trips.note_heartbeat(&worker);
-            trips.note_lease_age(&worker, age);
+            trips.record_heartbeat(&worker);
+            trips.record_lease_age(&worker, age);
             assert_eq!(trips.to(&worker), Duration::ZERO, "a kill is noticed as usual");
             advance(NEARBY * 2).await;
             assert!(trips.unprobed().contains(&worker));
-            trips.note_probe(&worker);
-            trips.note_response(&worker);
+            trips.record_probe(&worker);
+            trips.record_response(&worker);
             advance(round_trip).await;
             assert!(trips.next_call_by(&worker) > Some(Instant::now()), "it has time to call");
-            trips.note_heartbeat(&worker);
+            trips.record_heartbeat(&worker);
             assert_eq!(trips.to(&worker), round_trip);
             advance(NEARBY * 2).await;
             assert!(trips.unprobed().is_empty());

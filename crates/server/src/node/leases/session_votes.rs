@@ -94,8 +94,8 @@ impl SuspectWorkers {
         let (this, sessions) = (Arc::clone(self), Arc::clone(sessions));
         self.shared.lifecycle.spawn_until_stopped(async move {
             let since = this.listen_for_command_worker(&key.0).await;
-            match this.is_heard(&key.0).await {
-                Some(true) => sessions.note_heard(&key.0, session, since.elapsed()),
+            match this.has_any_contact(&key.0).await {
+                Some(true) => sessions.record_contact(&key.0, session, since.elapsed()),
                 Some(false) => {
                     this.session_checks().insert(key.clone(), SessionCheck::Silent);
                     sleep(SILENCE_VALID_FOR).await;

@@ -37,7 +37,7 @@ use super::{
 use crate::node::{
     claim::WaitingWorkers,
     local_state::WORKER_GONE,
-    members::{Gossip, MemberState, holdings_in_reach},
+    members::{Gossip, MemberState, visible_leases},
     peers::{NoResponse, Request, Response, WorkerLiveness, WorkerLivenessReport},
     request::{EncodedCommands, RequestExecutor},
     shared::Shared,
@@ -105,7 +105,7 @@ type Suspicion = (SuspicionReason, Instant);
 
 /// What one node, or all of them, have heard from some workers.
 #[derive(Debug)]
-pub(in crate::node) struct Hearing {
+pub(in crate::node) struct LivenessAndLoad {
     pub(in crate::node) report: WorkerLivenessReport,
     /// Whether a node is too busy to have heard every call.
     pub(in crate::node) is_unsure: bool,
@@ -182,7 +182,7 @@ impl SuspectWorkers {
     /// Suspects the workers of this name, because gossip sees it down. The voters decide on command workers' sessions.
     pub(in crate::node) fn on_down(&self, name: &str) {
         let Ok(name) = WorkerId::parse(name) else { return };
-        let without_session: Vec<WorkerId> = self.shared.replica.look(|machine| {
+        let without_session: Vec<WorkerId> = self.shared.replica.read_machine(|machine| {
             let state = machine.state();
             let has_no_session = |worker: &&WorkerId| has_session(state, worker) == Some(false);
             state.holders_named(&name).filter(has_no_session).cloned().collect()
@@ -194,11 +194,13 @@ impl SuspectWorkers {
 
     /// Whether this worker holds jobs, and has claimed them in a session.
     pub(super) fn holds_jobs_in_session(&self, worker: &WorkerId) -> bool {
-        self.shared.replica.look(|machine| has_session(machine.state(), worker) == Some(true))
+        self.shared
+            .replica
+            .read_machine(|machine| has_session(machine.state(), worker) == Some(true))
     }
 
     /// Notes a request of this worker.
-    pub(in crate::node) fn note(&self, worker: &WorkerId) {
+    pub(in crate::node) fn record(&self, worker: &WorkerId) {
         if self.count.load(Ordering::Relaxed) > 0
             && let Some(awaited) = self.awaited().get_mut(worker)
         {
@@ -207,8 +209,8 @@ impl SuspectWorkers {
     }
 
     /// Notes that a waiting heartbeat of this worker gets its response.
-    pub(super) fn note_response(&self, worker: &WorkerId) {
-        self.round_trips().note_response(worker);
+    pub(super) fn record_response(&self, worker: &WorkerId) {
+        self.round_trips().record_response(worker);
         if self.count.load(Ordering::Relaxed) > 0
             && let Some(awaited) = self.awaited().get_mut(worker)
         {
@@ -217,21 +219,21 @@ impl SuspectWorkers {
     }
 
     /// Notes requests of the workers that hold the tokens of these commands.
-    pub(in crate::node) fn note_holders(&self, commands: &[Command]) {
-        if let Some((worker, age)) = commands.first().and_then(|it| self.lease_age(it)) {
-            self.round_trips().note_lease_age(&worker, age);
+    pub(in crate::node) fn record_holders(&self, commands: &[Command]) {
+        if let Some((worker, age)) = commands.first().and_then(|command| self.lease_age(command)) {
+            self.round_trips().record_lease_age(&worker, age);
         }
         if self.count.load(Ordering::Relaxed) == 0 {
             return;
         }
-        if self.shared.replica.look(|machine| machine.whole().is_none()) {
+        if self.shared.replica.read_machine(|machine| machine.loaded_state().is_none()) {
             // Nobody knows who holds the tokens, so no worker may be called missing.
             self.awaited().values_mut().for_each(|awaited| awaited.is_heard = true);
             return;
         }
-        let holders: BTreeSet<WorkerId> = self.shared.replica.look(|machine| {
-            let held = commands.iter().flat_map(|it| holdings_in_reach(machine.state(), it));
-            let holders = held.filter_map(|holding| holder_under(machine.state(), holding));
+        let holders: BTreeSet<WorkerId> = self.shared.replica.read_machine(|machine| {
+            let held = commands.iter().flat_map(|command| visible_leases(machine.state(), command));
+            let holders = held.filter_map(|lease| holder_under(machine.state(), lease));
             let named = commands.iter().filter_map(|command| match command.inner() {
                 Command::Heartbeat(heartbeat) => heartbeat.worker.clone(),
                 _ => None,
@@ -239,7 +241,7 @@ impl SuspectWorkers {
             holders.chain(named).collect()
         });
         for worker in &holders {
-            self.note(worker);
+            self.record(worker);
         }
     }
 
@@ -248,17 +250,17 @@ impl SuspectWorkers {
         if !matches!(command.inner(), Command::Start(_) | Command::Heartbeat(_)) {
             return None;
         }
-        self.shared.replica.look(|machine| {
-            let holding = holdings_in_reach(machine.state(), command).max_by_key(|it| it.token)?;
+        self.shared.replica.read_machine(|machine| {
+            let lease = visible_leases(machine.state(), command).max_by_key(|lease| lease.token)?;
             let caller = match command.inner() {
                 Command::Heartbeat(heartbeat) => heartbeat.worker.clone()?,
-                _ => machine.state().session_under(holding)?.0,
+                _ => machine.state().session_under(lease)?.0,
             };
             if self.round_trips().is_nearby(&caller) {
                 return None;
             }
-            let JobOrTombstone::Job(job) = machine.state().job(&holding.job)? else { return None };
-            let attempt = job.attempts.last().filter(|it| it.token == holding.token)?;
+            let JobOrTombstone::Job(job) = machine.state().job(&lease.job)? else { return None };
+            let attempt = job.attempts.last().filter(|attempt| attempt.token == lease.token)?;
             let age_ms = self.shared.clock.wall_ms().checked_sub(attempt.claimed_at.0)?;
             Some((attempt.worker.clone(), Duration::from_millis(age_ms)))
         })
@@ -274,13 +276,16 @@ impl SuspectWorkers {
                 continue;
             }
             let members = gossip.workers();
-            let names: Vec<_> = members.iter().flat_map(|it| WorkerId::parse(&it.name)).collect();
-            let due: Vec<WorkerId> = self.shared.replica.look(|machine| {
+            let names: Vec<_> = members
+                .iter()
+                .flat_map(|worker_member| WorkerId::parse(&worker_member.name))
+                .collect();
+            let due: Vec<WorkerId> = self.shared.replica.read_machine(|machine| {
                 let holders = names.iter().flat_map(|name| machine.state().holders_named(name));
-                holders.filter(|it| unprobed.contains(*it)).cloned().collect()
+                holders.filter(|worker| unprobed.contains(*worker)).cloned().collect()
             });
             for worker in &due {
-                self.round_trips().note_probe(worker);
+                self.round_trips().record_probe(worker);
                 self.shared.observers.losses().respond(worker);
             }
         }
@@ -314,7 +319,8 @@ impl SuspectWorkers {
 
     /// Listens for these workers from now on. Ends their waiting heartbeats, so that living workers call again.
     pub(in crate::node) fn listen_for(self: &Arc<Self>, workers: &[WorkerId]) {
-        let (now, rev) = (Instant::now(), self.shared.replica.look(|it| it.state().rev()));
+        let (now, rev) =
+            (Instant::now(), self.shared.replica.read_machine(|machine| machine.state().rev()));
         let mut awaited = self.awaited();
         for worker in workers.iter().take(SUSPECTS_MAX) {
             let responded_at = awaited.get(worker).and_then(|earlier| earlier.responded_at);
@@ -332,7 +338,7 @@ impl SuspectWorkers {
         self.shared.lifecycle.spawn_until_stopped(async move {
             sleep(TOGETHER).await;
             let mut awaited = this.awaited();
-            awaited.retain(|_, it| it.since > now);
+            awaited.retain(|_, awaited_worker| awaited_worker.since > now);
             this.count.store(awaited.len(), Ordering::Relaxed);
         });
     }
@@ -345,26 +351,33 @@ impl SuspectWorkers {
         let (awaited, calls) = (self.awaited(), self.shared.observers.losses());
         // A worker can't call again before it has its response, which a slow commit delays. And if two nodes check one
         // worker, the later check erases the sign of life that the earlier check has got.
-        let had_no_time = |worker: &WorkerId, it: &AwaitedWorker| {
+        let had_no_time = |worker: &WorkerId, awaited_worker: &AwaitedWorker| {
             calls.has_call_of(worker)
                 || self.grants_more_time(worker)
-                || it.responded_at.is_some_and(|at| at.elapsed() < NEXT_CALL_WITHIN)
+                || awaited_worker.responded_at.is_some_and(|at| at.elapsed() < NEXT_CALL_WITHIN)
         };
-        let heard = workers.iter().map(|worker| match awaited.get(worker) {
+        let received = workers.iter().map(|worker| match awaited.get(worker) {
             None => WorkerLiveness::Something,
-            Some(it) if it.is_heard || had_no_time(worker, it) => WorkerLiveness::Something,
+            Some(awaited_worker)
+                if awaited_worker.is_heard || had_no_time(worker, awaited_worker) =>
+            {
+                WorkerLiveness::Something
+            }
             Some(_) if self.claims.seen_at(worker, WallMs(u64::MAX)) == WallMs(u64::MAX) => {
                 WorkerLiveness::Waits
             }
             Some(_) => WorkerLiveness::Nothing,
         });
-        WorkerLivenessReport { heard: heard.collect(), present: calls.count_workers() }
+        WorkerLivenessReport { liveness: received.collect(), present: calls.count_workers() }
     }
 
     /// Like [`Self::liveness_of`], with this node's load.
-    pub(in crate::node) async fn hearing_of(self: &Arc<Self>, workers: &[WorkerId]) -> Hearing {
+    pub(in crate::node) async fn liveness_and_load_of(
+        self: &Arc<Self>,
+        workers: &[WorkerId],
+    ) -> LivenessAndLoad {
         let is_unsure = self.local_health.is_busy(self.shared.lifecycle.runtime()).await;
-        Hearing { report: self.liveness_of(workers), is_unsure }
+        LivenessAndLoad { report: self.liveness_of(workers), is_unsure }
     }
 
     /// Finds out which suspects are gone, and hands their jobs on.
@@ -376,15 +389,15 @@ impl SuspectWorkers {
             // Distant workers must not delay the takeover from nearby workers.
             let (nearby, distant): (BTreeMap<_, _>, _) =
                 suspects.into_iter().partition(|(worker, _)| self.silence_of(worker) == SILENCE);
-            for suspects in [nearby, distant].into_iter().filter(|it| !it.is_empty()) {
+            for suspects in [nearby, distant].into_iter().filter(|map| !map.is_empty()) {
                 let (this, requests) = (Arc::clone(&self), Arc::clone(&requests));
-                let looking = async move { this.look_for(suspects, &requests).await };
+                let looking = async move { this.investigate(suspects, &requests).await };
                 self.shared.lifecycle.spawn_until_stopped(looking);
             }
         }
     }
 
-    async fn look_for(
+    async fn investigate(
         self: &Arc<Self>,
         mut suspects: BTreeMap<WorkerId, Suspicion>,
         requests: &RequestExecutor,
@@ -404,23 +417,27 @@ impl SuspectWorkers {
                 *sign == SuspicionReason::CutOff && since.elapsed() < SILENCE_OF_MANY
             });
             let least = if is_cut_off { SILENCE_OF_MANY } else { SILENCE };
-            let silence = workers.iter().map(|it| self.silence_of(it)).fold(least, Duration::max);
-            let Some((hearing, rev)) = self.ask_about(&workers, silence).await else { return };
+            let silence =
+                workers.iter().map(|worker| self.silence_of(worker)).fold(least, Duration::max);
+            let Some((hearing, rev)) = self.collect_liveness_reports(&workers, silence).await
+            else {
+                return;
+            };
             let is_new = |(_, since): &Suspicion| since.elapsed() < silence * 2;
-            let mut heard = suspects.values().zip(&hearing.report.heard);
+            let mut received = suspects.values().zip(&hearing.report.liveness);
             if hearing.is_unsure
-                && heard.any(|it| is_new(it.0) && *it.1 != WorkerLiveness::Something)
+                && received.any(|entry| is_new(entry.0) && *entry.1 != WorkerLiveness::Something)
             {
                 tracing::info!(
                     "a worker is silent, but its jobs stay leased while a server is busy"
                 );
             }
             let mut gone = Vec::new();
-            for ((worker, suspicion), heard) in
-                mem::take(&mut suspects).into_iter().zip(hearing.report.heard)
+            for ((worker, suspicion), liveness) in
+                mem::take(&mut suspects).into_iter().zip(hearing.report.liveness)
             {
-                match (heard, suspicion.0) {
-                    (WorkerLiveness::Something, _) => self.note(&worker),
+                match (liveness, suspicion.0) {
+                    (WorkerLiveness::Something, _) => self.record(&worker),
                     // Not in this task, so that the checks of a long burst merge.
                     _ if hearing.is_unsure => self.suspect_since(worker, suspicion),
                     (
@@ -433,7 +450,9 @@ impl SuspectWorkers {
                 }
             }
             let missed = gone.len();
-            gone.retain(|(worker, _)| !is_storm(self.missed_with(worker), hearing.report.present));
+            gone.retain(|(worker, _)| {
+                !is_mass_failure(self.missed_with(worker), hearing.report.present)
+            });
             if gone.len() < missed {
                 tracing::warn!(
                     missed,
@@ -444,20 +463,21 @@ impl SuspectWorkers {
             for (worker, (reason, since)) in gone {
                 let (reason, silent_ms) = (reason.text(), since.elapsed().as_millis());
                 tracing::info!(%worker, reason, silent_ms, "a worker is gone: its jobs go to other workers");
-                self.hand_on(&worker, rev, requests).await;
+                self.end_leases(&worker, rev, requests).await;
             }
         }
     }
 
     fn holds_jobs(&self, worker: &WorkerId) -> bool {
-        self.shared.replica.look(|machine| machine.state().for_worker(worker, 0).count > 0)
+        self.shared.replica.read_machine(|machine| machine.state().for_worker(worker, 0).count > 0)
     }
 
     /// The number of workers that disappeared together with this one. Those that were missing before it got its jobs had
     /// another cause, as when a job crashes one worker after the other.
     fn missed_with(&self, worker: &WorkerId) -> usize {
-        let first = self.shared.replica.look(|it| it.state().for_worker(worker, 1).jobs);
-        let granted = first.first().and_then(holding_of).map_or(u64::MAX, |it| it.token.0);
+        let first =
+            self.shared.replica.read_machine(|machine| machine.state().for_worker(worker, 1).jobs);
+        let granted = first.first().and_then(lease_of).map_or(u64::MAX, |lease| lease.token.0);
         let awaited = self.awaited();
         // A claim that was under way may have been granted after the worker disappeared.
         let since = awaited.get(worker).map_or(0, |own| granted.min(own.rev.0));
@@ -466,19 +486,23 @@ impl SuspectWorkers {
         let is_near = |at: Instant| own_at.is_none_or(|own| own.max(at) - own.min(at) <= TOGETHER);
         awaited
             .values()
-            .filter(|it| !it.is_heard && it.rev.0 >= since && is_near(it.missed_at))
+            .filter(|awaited_worker| {
+                !awaited_worker.is_heard
+                    && awaited_worker.rev.0 >= since
+                    && is_near(awaited_worker.missed_at)
+            })
             .count()
     }
 
     /// Lets every node listen for these workers for a while. Returns the reports of all nodes, and the revision up to which
     /// that is valid. `None` if no majority responded.
-    async fn ask_about(
+    async fn collect_liveness_reports(
         self: &Arc<Self>,
         workers: &[WorkerId],
         silence: Duration,
-    ) -> Option<(Hearing, Rev)> {
+    ) -> Option<(LivenessAndLoad, Rev)> {
         wait_out(self.listen_everywhere(workers), silence).await;
-        let rev = self.shared.replica.look(|machine| machine.state().rev());
+        let rev = self.shared.replica.read_machine(|machine| machine.state().rev());
         let mut liveness = self.liveness_of_all(workers).await;
         if liveness.is_none() {
             // A node may only have stalled.
@@ -492,7 +516,7 @@ impl SuspectWorkers {
     /// If some node has recently asked them to listen, that request counts. So the checks of all voters end together,
     /// and none erases a sign of life before the others have read it.
     pub(super) async fn listen_for_command_worker(self: &Arc<Self>, worker: &WorkerId) -> Instant {
-        let earlier = self.awaited().get(worker).map(|it| it.since);
+        let earlier = self.awaited().get(worker).map(|awaited_worker| awaited_worker.since);
         let since = earlier
             .filter(|since| since.elapsed() < SILENCE_OF_COMMAND_WORKER * 2)
             .unwrap_or_else(|| self.listen_everywhere(slice::from_ref(worker)));
@@ -501,12 +525,13 @@ impl SuspectWorkers {
     }
 
     /// Whether any node has heard from a worker that they listen for; `None` if they can't tell.
-    pub(super) async fn is_heard(self: &Arc<Self>, worker: &WorkerId) -> Option<bool> {
-        let Hearing { report, is_unsure } = self.liveness_of_all(slice::from_ref(worker)).await?;
-        let is_heard = report.heard.contains(&WorkerLiveness::Something);
+    pub(super) async fn has_any_contact(self: &Arc<Self>, worker: &WorkerId) -> Option<bool> {
+        let LivenessAndLoad { report, is_unsure } =
+            self.liveness_of_all(slice::from_ref(worker)).await?;
+        let is_heard = report.liveness.contains(&WorkerLiveness::Something);
         if is_heard {
             // Otherwise the worker would count towards a storm here.
-            self.note(worker);
+            self.record(worker);
         }
         (is_heard || !is_unsure).then_some(is_heard)
     }
@@ -516,30 +541,30 @@ impl SuspectWorkers {
         let (began, peers) = (Instant::now(), &self.shared.peers);
         self.listen_for(workers);
         let request = Request::ListenFor { workers: workers.to_vec() }.encode();
-        peers.ask_each(peers.all(), &request, ASK_TIMEOUT).detach_all();
+        peers.request_from_each(peers.all(), &request, ASK_TIMEOUT).detach_all();
         began
     }
 
     /// The reports of all nodes about these workers; `None` if no majority responded, although none is busy.
-    async fn liveness_of_all(self: &Arc<Self>, workers: &[WorkerId]) -> Option<Hearing> {
+    async fn liveness_of_all(self: &Arc<Self>, workers: &[WorkerId]) -> Option<LivenessAndLoad> {
         let (peers, status) = (&self.shared.peers, self.shared.replica.status().borrow().clone());
         let votes = |id| status.voters.iter().any(|voter| voter.id == id);
-        let request = Request::HearingAndLoad { workers: workers.to_vec() }.encode();
-        let mut asked = peers.ask_each(peers.all(), &request, ASK_TIMEOUT);
+        let request = Request::LivenessAndLoad { workers: workers.to_vec() }.encode();
+        let mut requests = peers.request_from_each(peers.all(), &request, ASK_TIMEOUT);
         let (mut answered, mut all) =
-            (usize::from(votes(status.me.id)), self.hearing_of(workers).await);
-        while let Some(Ok((peer, response))) = asked.join_next().await {
+            (usize::from(votes(status.me.id)), self.liveness_and_load_of(workers).await);
+        while let Some(Ok((peer, response))) = requests.join_next().await {
             all.is_unsure |= match response {
-                Ok(Response::BusyHearing(_)) => {
-                    self.peer_health.note_busy();
+                Ok(Response::BusyLiveness(_)) => {
+                    self.peer_health.record_busy();
                     true
                 }
                 Ok(_) => false,
                 // The timeout allows only for the distance of voters.
-                Err(NoResponse::Lost) if votes(peer.id) && self.may_live(&peer.label) => true,
+                Err(NoResponse::Lost) if votes(peer.id) && self.may_be_alive(&peer.label) => true,
                 Err(_) => self.peer_health.was_busy(),
             };
-            if let Ok(Response::Hearing(report) | Response::BusyHearing(report)) = response {
+            if let Ok(Response::Liveness(report) | Response::BusyLiveness(report)) = response {
                 answered += usize::from(votes(peer.id));
                 all.report.add(&report);
             }
@@ -548,20 +573,20 @@ impl SuspectWorkers {
     }
 
     /// Whether gossip doesn't report this node as down. If it doesn't respond in time, it may then only be busy.
-    fn may_live(&self, label: &str) -> bool {
+    fn may_be_alive(&self, label: &str) -> bool {
         let mut members = self.gossip.iter().flat_map(Gossip::members);
-        members.any(|it| it.name == label && it.state != MemberState::Down)
+        members.any(|member| member.name == label && member.state != MemberState::Down)
     }
 
     /// Ends the leases that a worker was granted up to this revision. Each counts as a failed attempt, unless it saved
     /// something new.
-    async fn hand_on(&self, worker: &WorkerId, until: Rev, requests: &RequestExecutor) {
+    async fn end_leases(&self, worker: &WorkerId, until: Rev, requests: &RequestExecutor) {
         'batches: loop {
             let is_current = requests.reads().reach_barrier(Instant::now() + COMMIT_TIMEOUT).await;
             if !is_current {
                 break;
             }
-            let commands = self.shared.replica.look(|machine| {
+            let commands = self.shared.replica.read_machine(|machine| {
                 let held = machine.state().for_worker(worker, HANDED_ON_MAX).jobs;
                 ends_of(machine.state(), &held, until)
             });
@@ -569,7 +594,7 @@ impl SuspectWorkers {
                 return;
             }
             for work in EncodedCommands::cut(&commands) {
-                let done = requests.carry_out(work, Instant::now() + COMMIT_TIMEOUT);
+                let done = requests.execute(work, Instant::now() + COMMIT_TIMEOUT);
                 if !matches!(timeout(COMMIT_TIMEOUT, done).await, Ok(Ok(_))) {
                     break 'batches;
                 }
@@ -598,8 +623,8 @@ impl SuspectWorkers {
 impl WorkerLivenessReport {
     /// Adds another node's report.
     fn add(&mut self, other: &Self) {
-        for (heard, also) in self.heard.iter_mut().zip(&other.heard) {
-            *heard = (*heard).max(*also);
+        for (liveness, also) in self.liveness.iter_mut().zip(&other.liveness) {
+            *liveness = (*liveness).max(*also);
         }
         self.present += other.present;
     }
@@ -614,7 +639,7 @@ async fn wait_out(began: Instant, silence: Duration) {
 }
 
 /// Whether too many workers are gone at once for each to have failed by itself: more than a quarter, and at least three.
-pub(in crate::node) fn is_storm(missed: usize, present: usize) -> bool {
+pub(in crate::node) fn is_mass_failure(missed: usize, present: usize) -> bool {
     missed >= STORM_MIN && missed * STORM_SHARE > missed + present
 }
 
@@ -622,12 +647,12 @@ pub(in crate::node) fn is_storm(missed: usize, present: usize) -> bool {
 fn ends_of(state: &State, held: &[JobView], until: Rev) -> Vec<Command> {
     let mut sessions = BTreeSet::new();
     let mut commands = Vec::new();
-    for holding in held.iter().filter_map(holding_of).filter(|holding| holding.token.0 <= until.0) {
-        if let Some(session) = state.session_under(&holding) {
+    for lease in held.iter().filter_map(lease_of).filter(|lease| lease.token.0 <= until.0) {
+        if let Some(session) = state.session_under(&lease) {
             sessions.insert(session);
         } else {
             let error = Some(WORKER_GONE.into());
-            commands.push(Command::Fail(Fail { holding, error, retry: Retry::WorkerGone }));
+            commands.push(Command::Fail(Fail { lease, error, retry: Retry::WorkerGone }));
         }
     }
     let down = |(worker, session)| Command::WorkerDown(WorkerDown { worker, session });
@@ -637,17 +662,17 @@ fn ends_of(state: &State, held: &[JobView], until: Rev) -> Vec<Command> {
 
 /// Whether a worker has claimed its first job in a session; `None` if it holds no job.
 fn has_session(state: &State, worker: &WorkerId) -> Option<bool> {
-    let holding = state.for_worker(worker, 1).jobs.first().and_then(holding_of)?;
-    Some(state.session_under(&holding).is_some())
+    let lease = state.for_worker(worker, 1).jobs.first().and_then(lease_of)?;
+    Some(state.session_under(&lease).is_some())
 }
 
-fn holding_of(job: &JobView) -> Option<LeaseRef> {
+fn lease_of(job: &JobView) -> Option<LeaseRef> {
     Some(LeaseRef { job: job.id.clone(), token: job.lease.as_ref()?.token })
 }
 
-fn holder_under(state: &State, holding: &LeaseRef) -> Option<WorkerId> {
-    let JobOrTombstone::Job(job) = state.job(&holding.job)? else { return None };
-    job.lease.filter(|lease| lease.token == holding.token).map(|lease| lease.holder)
+fn holder_under(state: &State, lease_ref: &LeaseRef) -> Option<WorkerId> {
+    let JobOrTombstone::Job(job) = state.job(&lease_ref.job)? else { return None };
+    job.lease.filter(|lease| lease.token == lease_ref.token).map(|lease| lease.holder)
 }
 
 #[cfg(test)]

@@ -21,7 +21,7 @@ use crate::node::{
 pub struct LeaseWatch {
     shared: Shared,
     slot: LeaseLossWatch,
-    missed: Option<Arc<SuspectWorkers>>,
+    suspect_workers: Option<Arc<SuspectWorkers>>,
     end: Arc<OnceLock<DisconnectReason>>,
 }
 
@@ -55,14 +55,14 @@ impl LeaseWatch {
         end: Arc<OnceLock<DisconnectReason>>,
     ) -> Result<Self, NotAppliedReason> {
         let slot = shared.observers.losses().enter(worker, slots)?;
-        missed.note(worker);
-        missed.round_trips().note_heartbeat(worker);
-        Ok(Self { shared: shared.clone(), slot, missed: Some(Arc::clone(missed)), end })
+        missed.record(worker);
+        missed.round_trips().record_heartbeat(worker);
+        Ok(Self { shared: shared.clone(), slot, suspect_workers: Some(Arc::clone(missed)), end })
     }
 
     /// Waits until the worker loses a job, is told to drain, `wait` has passed, or this node ends all waits
-    /// (`Handle::lets_wait`). May also return early without news.
-    pub async fn news(&self, wait: Duration) -> LeaseUpdate {
+    /// (`Handle::allows_long_polls`). May also return early without news.
+    pub async fn next_update(&self, wait: Duration) -> LeaseUpdate {
         tokio::select! {
             biased;
             () = self.shared.lifecycle.reached(Phase::Draining) => {}
@@ -74,14 +74,14 @@ impl LeaseWatch {
 
     /// Ends the watch, because the worker gets its response.
     pub fn end(mut self) {
-        if let Some(missed) = self.missed.take() {
-            missed.note_response(self.slot.worker());
+        if let Some(missed) = self.suspect_workers.take() {
+            missed.record_response(self.slot.worker());
         }
     }
 
     /// The news so far.
     pub fn seen(&self) -> LeaseUpdate {
-        let (drain, rev) = self.shared.replica.look(|machine| {
+        let (drain, rev) = self.shared.replica.read_machine(|machine| {
             let state = machine.state();
             // While a snapshot is read, this is revision 0, so the leader's response counts.
             (state.is_draining(self.slot.worker()), state.rev())
@@ -93,7 +93,7 @@ impl LeaseWatch {
 impl Drop for LeaseWatch {
     fn drop(&mut self) {
         // A stopping node closes connections itself, so their end says nothing about workers.
-        if let Some(missed) = self.missed.take()
+        if let Some(missed) = self.suspect_workers.take()
             && self.shared.lifecycle.phase() < Phase::Draining
         {
             let sign = match self.end.get() {

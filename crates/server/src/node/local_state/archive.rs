@@ -37,7 +37,7 @@ pub trait Archive: fmt::Debug + Send + Sync {
     fn find(&self, id: &JobId) -> Result<Option<JobView>, ArchiveUnavailable>;
 
     /// The jobs that left the state last, latest first. Blocks on the disk.
-    fn history(&self, wanted: &ArchiveQuery) -> Result<Vec<JobView>, ArchiveUnavailable>;
+    fn history(&self, query: &ArchiveQuery) -> Result<Vec<JobView>, ArchiveUnavailable>;
 
     /// Takes one short step of a search. The first step finds every job that was offered before it. Blocks on the disk.
     fn search(&self, _search: &ArchiveSearch) -> Result<ArchivePage<JobView>, ArchiveUnavailable> {
@@ -109,7 +109,7 @@ pub struct ArchiveQuery {
     /// Only jobs in these states; empty for all states.
     pub states: Vec<JobState>,
     /// The queues that the caller may see, if it has only some.
-    pub reach: Option<QueueRestriction>,
+    pub restriction: Option<QueueRestriction>,
     /// Jobs to leave out, because the caller already found them in the replicated state.
     pub except: BTreeMap<JobNumber, JobId>,
     /// The maximum number of jobs.
@@ -234,7 +234,7 @@ pub(crate) struct ArchiveReads {
 }
 
 impl ArchiveReads {
-    pub(crate) fn of(archive: Arc<dyn Archive>) -> Self {
+    pub(crate) fn from_archive(archive: Arc<dyn Archive>) -> Self {
         Self { archive, permits: Arc::new(Semaphore::new(READS_MAX)) }
     }
 
@@ -279,13 +279,13 @@ impl ArchiveReads {
         let permit = timeout_at(deadline, Arc::clone(&self.permits).acquire_owned());
         let permit = permit.await.map_err(is_late)?;
         let archive = Arc::clone(&self.archive);
-        let asked = spawn_blocking(move || {
+        let request = spawn_blocking(move || {
             // The permit is released only when the disk has responded, even if the caller no longer
             // waits.
             let _permit = permit;
             ask(&*archive)
         });
-        let answered = timeout_at(deadline, asked).await.map_err(is_late)?;
+        let answered = timeout_at(deadline, request).await.map_err(is_late)?;
         answered.unwrap_or_else(|failed| Err(ArchiveUnavailable(failed.to_string())))
     }
 }

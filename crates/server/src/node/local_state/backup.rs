@@ -79,7 +79,7 @@ fn lock(pieces: &Mutex<PieceQueue>) -> MutexGuard<'_, PieceQueue> {
 
 impl Backup {
     /// Starts to write the copy on a thread of its own. There, `repair` is asked for the payloads that are damaged.
-    pub(crate) fn of(
+    pub(crate) fn new(
         (image, statistics, memory): (StateImage, Statistics, HeldMemory),
         payloads: Arc<PayloadStore>,
         repair: impl Fn(&StoredPayload) -> Option<Bytes> + Send + 'static,
@@ -94,7 +94,9 @@ impl Backup {
             match payloads.flush() {
                 Ok(()) => {
                     let stored = payloads.reader();
-                    let read = |it: &StoredPayload| Ok(stored(it).ok().or_else(|| repair(it)));
+                    let read = |stored_payload: &StoredPayload| {
+                        Ok(stored(stored_payload).ok().or_else(|| repair(stored_payload)))
+                    };
                     writer.write_queue(&image, &statistics, damaged, read);
                 }
                 Err(error) => writer.fail(error),
@@ -174,7 +176,7 @@ impl Backups {
         Self { slot: Arc::new(Semaphore::new(1)), last: Arc::new(LastBackup::read(data_dir)) }
     }
 
-    /// Takes the only slot, which [`Backup::of`] gives up when the copy is complete.
+    /// Takes the only slot, which [`Backup::new`] gives up when the copy is complete.
     pub(crate) fn enter(&self) -> Result<OwnedSemaphorePermit, NotAppliedReason> {
         let slot = Arc::clone(&self.slot).try_acquire_owned();
         slot.map_err(|_| NotAppliedReason::Overloaded { retry_after_ms: RETRY_AFTER_MS })
@@ -475,7 +477,7 @@ mod tests {
         let dependent = |job: &mut NewJob| job.depends_on = vec![samples::id("pending")];
         let mut state = State::default();
         let commands = vec![
-            Command::Switch(Version::SIXTH),
+            Command::SwitchVersion(Version::SIXTH),
             job("leased", 300, grouped),
             Command::Claim(claim("w", "r")),
             job("next", 1, grouped),

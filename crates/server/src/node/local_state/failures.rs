@@ -42,7 +42,7 @@ pub(crate) struct QueueAttemptFailureStreak {
 /// The queues whose last attempt failed.
 #[derive(Debug, Default)]
 pub(crate) struct QueueAttemptFailureStreaks {
-    runs: Mutex<BTreeMap<QueueName, QueueAttemptFailureStreak>>,
+    streaks: Mutex<BTreeMap<QueueName, QueueAttemptFailureStreak>>,
     /// The length of `runs`, which is usually 0. Readable without the lock.
     count: AtomicUsize,
     pub(crate) missing_tasks: MissingTasks,
@@ -53,23 +53,25 @@ type EndingAttempt = (usize, JobId);
 
 impl QueueAttemptFailureStreaks {
     /// The attempts that an entry may end. Includes successes only while a queue has counted failures.
-    pub(crate) fn asked(&self, entry: &Entry) -> Vec<EndingAttempt> {
+    pub(crate) fn attempts_to_watch(&self, entry: &Entry) -> Vec<EndingAttempt> {
         let has_runs = self.count.load(Ordering::Relaxed) > 0;
         let ends = entry.commands.iter().enumerate().filter_map(|(index, command)| {
             match command.inner() {
-                Command::Fail(fail) => Some((index, fail.holding.job.clone())),
-                Command::ReleaseWith(it) if it.reason.as_ref()?.contains(missing_tasks::REASON) => {
-                    Some((index, it.release.holding.job.clone()))
+                Command::Fail(fail) => Some((index, fail.lease.job.clone())),
+                Command::ReleaseWithDetails(release)
+                    if release.reason.as_ref()?.contains(missing_tasks::REASON) =>
+                {
+                    Some((index, release.release.lease.job.clone()))
                 }
                 Command::Save(save) => match save.target {
-                    SaveTarget::StepError(_) => Some((index, save.holding.job.clone())),
+                    SaveTarget::StepError(_) => Some((index, save.lease.job.clone())),
                     // A workflow that loops never completes.
                     SaveTarget::WorkflowStep(_) if has_runs => {
-                        Some((index, save.holding.job.clone()))
+                        Some((index, save.lease.job.clone()))
                     }
                     _ => None,
                 },
-                other if has_runs => Some((index, other.completion()?.holding.job.clone())),
+                other if has_runs => Some((index, other.completion()?.lease.job.clone())),
                 _ => None,
             }
         });
@@ -77,24 +79,24 @@ impl QueueAttemptFailureStreaks {
     }
 
     /// Counts the results of these attempts after the entry was applied.
-    pub(crate) fn note(&self, asked: Vec<EndingAttempt>, outcomes: &[Outcome], state: &State) {
-        for (index, job) in asked {
+    pub(crate) fn record(&self, attempts: Vec<EndingAttempt>, outcomes: &[Outcome], state: &State) {
+        for (index, job) in attempts {
             let mut step_error = None;
             let has_failed = match outcomes.get(index).map(|outcome| &outcome.result) {
                 Some(Ok(
-                    CommandReply::Retrying { once: CallEffect::First, .. }
+                    CommandReply::Retrying { effect: CallEffect::First, .. }
                     | CommandReply::Failed(CallEffect::First),
                 )) => true,
-                Some(Ok(CommandReply::ErrorSaved { once: CallEffect::First, .. })) => {
+                Some(Ok(CommandReply::ErrorSaved { effect: CallEffect::First, .. })) => {
                     step_error = last_step_error(state, &job);
                     true
                 }
                 Some(Ok(
-                    CommandReply::Completed { once: CallEffect::First, .. }
-                    | CommandReply::Saved { once: CallEffect::First, .. },
+                    CommandReply::Completed { effect: CallEffect::First, .. }
+                    | CommandReply::Saved { effect: CallEffect::First, .. },
                 )) => false,
                 Some(Ok(CommandReply::Released(CallEffect::First))) => {
-                    self.missing_tasks.note_release(&job, state);
+                    self.missing_tasks.record_release(&job, state);
                     continue;
                 }
                 _ => continue,
@@ -116,8 +118,11 @@ impl QueueAttemptFailureStreaks {
         if has_failed {
             let (before, since) =
                 runs.get(&job.queue).map_or((0, at), |run| (run.attempts, run.since));
-            let mut failed =
-                job.attempts.iter().rev().filter(|it| it.end == Some(state::AttemptEnd::Failed));
+            let mut failed = job
+                .attempts
+                .iter()
+                .rev()
+                .filter(|attempt| attempt.end == Some(state::AttemptEnd::Failed));
             let error = failed.find_map(|attempt| attempt.error.as_deref());
             let error = step_error.or_else(|| error.map(str::to_owned));
             let run = QueueAttemptFailureStreak {
@@ -150,7 +155,7 @@ impl QueueAttemptFailureStreaks {
     }
 
     fn runs(&self) -> MutexGuard<'_, BTreeMap<QueueName, QueueAttemptFailureStreak>> {
-        self.runs.lock().expect("nothing panics while the failures are locked")
+        self.streaks.lock().expect("nothing panics while the failures are locked")
     }
 }
 
@@ -174,22 +179,23 @@ mod tests {
         command: Command,
     ) -> CommandReply {
         let entry = entry(1, vec![command]);
-        let asked = failures.asked(&entry);
+        let requests = failures.attempts_to_watch(&entry);
         let outcome = state.apply(entry).outcomes.remove(0);
-        failures.note(asked, std::slice::from_ref(&outcome), state);
+        failures.record(requests, std::slice::from_ref(&outcome), state);
         outcome.result.unwrap()
     }
 
     #[test]
     fn failed_steps_count_until_a_step_succeeds() {
         let (failures, mut state) = (QueueAttemptFailureStreaks::default(), State::default());
-        for command in [Command::Switch(Version::EIGHTH), add("a"), Command::Claim(claim("w", "a"))]
+        for command in
+            [Command::SwitchVersion(Version::EIGHTH), add("a"), Command::Claim(claim("w", "a"))]
         {
             apply(&failures, &mut state, command);
         }
         let (held, name) = (holding("a", state.rev().0), || "ship".parse().unwrap());
         let save = |target| {
-            Command::Save(Box::new(Save { holding: held.clone(), target, value: "1".into() }))
+            Command::Save(Box::new(Save { lease: held.clone(), target, value: "1".into() }))
         };
         let failure = StepFailure {
             name: name(),
@@ -226,7 +232,7 @@ mod tests {
                 return;
             }
             let fail = Command::Fail(Fail {
-                holding: holding(name, token),
+                lease: holding(name, token),
                 error: Some(format!("no {name}").into()),
                 retry: Retry::Never,
             });

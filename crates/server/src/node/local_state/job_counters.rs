@@ -43,7 +43,7 @@ pub struct JobEventCounts {
 }
 
 impl JobEventCounts {
-    fn note(&mut self, transition: &Transition) {
+    fn record(&mut self, transition: &Transition) {
         match transition.kind {
             TransitionKind::Added => self.added += 1,
             TransitionKind::Completed => self.completed += 1,
@@ -96,13 +96,13 @@ impl Default for QueueCounters {
 }
 
 impl QueueCounters {
-    fn note(&mut self, transition: &Transition, waited_ms: Option<u64>) {
-        self.counts.note(transition);
+    fn record(&mut self, transition: &Transition, waited_ms: Option<u64>) {
+        self.counts.record(transition);
         if let Some(ms) = waited_ms {
-            self.waited.note(Duration::from_millis(ms));
+            self.waited.record(Duration::from_millis(ms));
         }
         if let Some(ms) = transition.reported_run_ms() {
-            self.ran.note(Duration::from_millis(ms));
+            self.ran.record(Duration::from_millis(ms));
         }
     }
 
@@ -121,7 +121,7 @@ pub(super) struct RecentTraffic {
 }
 
 impl RecentTraffic {
-    fn note(&mut self, transition: &Transition) {
+    fn record(&mut self, transition: &Transition) {
         let queues = match transition.kind {
             TransitionKind::Claimed => &mut self.claimed,
             TransitionKind::Added if transition.work_type.as_str() == "sqs" => {
@@ -160,7 +160,7 @@ impl JobCounters {
 
     /// Counts the transitions of an entry that was stamped with `at`. Returns for each transition how long its job waited, ms, if it
     /// is a claim and that time is known.
-    pub(super) fn note(
+    pub(super) fn record(
         &self,
         at: WallMs,
         transitions: &[Transition],
@@ -187,8 +187,8 @@ impl JobCounters {
                     .map(|ready| at.0.saturating_sub(ready.0))
             });
             if counts {
-                inner.counters(&transition.queue).note(transition, waited_ms);
-                inner.recent.note(transition);
+                inner.counters(&transition.queue).record(transition, waited_ms);
+                inner.recent.record(transition);
             }
             waited_ms
         };
@@ -196,14 +196,14 @@ impl JobCounters {
     }
 
     /// Counts the [`step_errors`] of the entry that was applied last. They cause no transitions.
-    pub(super) fn note_steps(
+    pub(super) fn record_steps(
         &self,
         errors: Vec<(usize, JobId)>,
         outcomes: &[Outcome],
         state: &State,
     ) {
         for (index, job) in errors {
-            if let Ok(CommandReply::ErrorSaved { once: CallEffect::First, .. }) =
+            if let Ok(CommandReply::ErrorSaved { effect: CallEffect::First, .. }) =
                 outcomes[index].result
                 && let Some(queue) = state.outline(&job).and_then(|job| job.queue)
                 && state.wall() >= self.started
@@ -226,7 +226,10 @@ impl JobCounters {
     /// The metrics so far.
     pub(crate) fn metrics(&self) -> JobMetrics {
         let inner = self.lock();
-        let queues = inner.queues.iter().map(|(queue, it)| (queue.clone(), it.metrics()));
+        let queues = inner
+            .queues
+            .iter()
+            .map(|(queue, queue_counters)| (queue.clone(), queue_counters.metrics()));
         JobMetrics { queues: queues.collect(), others: inner.others.metrics() }
     }
 
@@ -278,7 +281,7 @@ pub(super) fn step_errors(entry: &Entry) -> Vec<(usize, JobId)> {
     let commands = entry.commands.iter().map(Command::inner).enumerate();
     let errors = commands.filter_map(|(index, command)| match command {
         Command::Save(save) if matches!(save.target, SaveTarget::StepError(_)) => {
-            Some((index, save.holding.job.clone()))
+            Some((index, save.lease.job.clone()))
         }
         _ => None,
     });
@@ -308,7 +311,7 @@ mod tests {
             let mut entry = entry(at, vec![command]);
             entry.stamp.wall = WallMs(at);
             let (applied, transitions) = self.state.apply_watched(entry);
-            self.job_counters.note(WallMs(at), &transitions, &applied.outcomes);
+            self.job_counters.record(WallMs(at), &transitions, &applied.outcomes);
             applied.outcomes
         }
 
@@ -329,52 +332,52 @@ mod tests {
     // once, and the waiting time begins when the job is ready again.
     #[test]
     fn each_attempt_counts_and_waits_from_when_its_job_was_ready() {
-        let mut bench = Fixture::new();
-        bench.at(1_000, add("a"));
-        let token = bench.claim(1_050, "r1");
-        let (holding, retry) = (holding("a", token), Retry::After(5_000));
-        let fail = Command::Fail(Fail { holding, error: None, retry });
-        bench.at(3_050, fail.clone());
-        bench.at(3_051, fail);
-        bench.at(9_000, add("b"));
-        bench.claim(9_007, "r2");
-        let (counts, waited, ran) = bench.metrics();
+        let mut fixture = Fixture::new();
+        fixture.at(1_000, add("a"));
+        let token = fixture.claim(1_050, "r1");
+        let (lease, retry) = (holding("a", token), Retry::After(5_000));
+        let fail = Command::Fail(Fail { lease, error: None, retry });
+        fixture.at(3_050, fail.clone());
+        fixture.at(3_051, fail);
+        fixture.at(9_000, add("b"));
+        fixture.claim(9_007, "r2");
+        let (counts, waited, ran) = fixture.metrics();
         assert_eq!((counts.added, counts.attempts_failed, counts.failed), (2, 1, 0));
         assert_eq!((waited.count(), waited.sum), (2, Duration::from_millis(57)));
         assert_eq!((ran.count(), ran.sum), (1, Duration::from_secs(2)));
-        bench.at(1_000_000, add("c"));
-        let token = bench.claim(1_000_001, "r3");
-        bench.at(1_000_002, complete("a", token));
-        let (counts, _, ran) = bench.metrics();
+        fixture.at(1_000_000, add("c"));
+        let token = fixture.claim(1_000_001, "r3");
+        fixture.at(1_000_002, complete("a", token));
+        let (counts, _, ran) = fixture.metrics();
         assert_eq!((counts.attempts_lost, counts.completed, ran.count()), (1, 1, 2));
     }
 
     #[test]
     fn what_was_proposed_before_the_start_does_not_count() {
-        let mut bench = Fixture::new();
-        bench.at(900, add("a"));
-        let token = bench.claim(999, "r1");
-        assert_eq!(bench.metrics(), Fixture::new().metrics());
-        bench.at(1_499, complete("a", token));
-        let (counts, _, ran) = bench.metrics();
+        let mut fixture = Fixture::new();
+        fixture.at(900, add("a"));
+        let token = fixture.claim(999, "r1");
+        assert_eq!(fixture.metrics(), Fixture::new().metrics());
+        fixture.at(1_499, complete("a", token));
+        let (counts, _, ran) = fixture.metrics();
         assert_eq!((counts.added, counts.completed), (0, 1));
         assert_eq!(ran.sum, Duration::from_millis(500), "the log knows when it began");
     }
 
     #[test]
     fn the_wait_after_a_restart_excludes_the_delay() {
-        let mut bench = Fixture::new();
-        bench.at(1_000, Command::Switch(Version::EIGHTH));
+        let mut fixture = Fixture::new();
+        fixture.at(1_000, Command::SwitchVersion(Version::EIGHTH));
         let delayed = NewJob { delay: Delay::For(60_000), ..NewJob::plain("a".parse().unwrap()) };
-        bench.at(1_000, Command::Add(Add { jobs: vec![delayed] }));
-        bench.at(61_000, add("b"));
-        let image = bench.state.freeze();
+        fixture.at(1_000, Command::Add(Add { jobs: vec![delayed] }));
+        fixture.at(61_000, add("b"));
+        let image = fixture.state.freeze();
         let state = State::restore(image.records().map(Ok::<_, std::convert::Infallible>)).unwrap();
-        let mut bench = Fixture { state, ..Fixture::new() };
-        let totals = bench.state.queue(&queue("default")).unwrap().totals;
+        let mut fixture = Fixture { state, ..Fixture::new() };
+        let totals = fixture.state.queue(&queue("default")).unwrap().totals;
         assert_eq!(totals.oldest_pending, Some(WallMs(61_000)));
-        bench.claim(61_050, "r1");
-        assert_eq!(bench.metrics().1.sum, Duration::from_millis(50));
+        fixture.claim(61_050, "r1");
+        assert_eq!(fixture.metrics().1.sum, Duration::from_millis(50));
     }
 
     #[test]

@@ -112,7 +112,7 @@ pub(super) fn progress_reports(entry: &Entry) -> Vec<JobId> {
         Command::Heartbeat(heartbeat) => &heartbeat.items[..],
         _ => &[],
     });
-    items.filter(|item| item.progress.is_some()).map(|item| item.holding.job.clone()).collect()
+    items.filter(|item| item.progress.is_some()).map(|item| item.lease.job.clone()).collect()
 }
 
 #[cfg(test)]

@@ -68,7 +68,7 @@ impl LeaseLossNotifier {
         for command in &entry.commands {
             match command {
                 Command::Fail(fail) if fail.error.as_deref() == Some(WORKER_GONE) => {
-                    orders.handed_on.insert(fail.holding.token);
+                    orders.handed_on.insert(fail.lease.token);
                 }
                 Command::Operate(Operation {
                     action: Action::DrainWorker { worker, is_draining: true },
@@ -95,7 +95,7 @@ impl LeaseLossNotifier {
             };
             let lost =
                 HeartbeatResult { job: transition.job.clone(), token: attempt.token, status };
-            for waiting in calls.of(&attempt.worker) {
+            for waiting in calls.get(&attempt.worker) {
                 if waiting.lost.len() < LOST_MAX {
                     waiting.lost.push(lost.clone());
                 }
@@ -103,7 +103,7 @@ impl LeaseLossNotifier {
             }
         }
         for name in &orders.drained {
-            let Range { start, end } = name.namesakes();
+            let Range { start, end } = name.range_with_same_name();
             let of_name = calls.waiting.range((start, 0)..(end, 0));
             of_name.for_each(|(_, waiting)| waiting.is_due.notify_one());
         }
@@ -116,12 +116,12 @@ impl LeaseLossNotifier {
 
     /// Ends the waiting calls of this worker.
     pub(crate) fn respond(&self, worker: &WorkerId) {
-        self.lock().of(worker).for_each(|waiting| waiting.is_due.notify_one());
+        self.lock().get(worker).for_each(|waiting| waiting.is_due.notify_one());
     }
 
     /// Whether a call of this worker hasn't got its response yet.
     pub(crate) fn has_call_of(&self, worker: &WorkerId) -> bool {
-        self.lock().of(worker).next().is_some()
+        self.lock().get(worker).next().is_some()
     }
 
     /// The number of workers that wait.
@@ -157,7 +157,7 @@ impl LeaseLossNotifier {
 }
 
 impl WaitingCalls {
-    fn of(&mut self, worker: &WorkerId) -> impl Iterator<Item = &mut WaitingCall> {
+    fn get(&mut self, worker: &WorkerId) -> impl Iterator<Item = &mut WaitingCall> {
         let of_worker = (worker.clone(), 0)..=(worker.clone(), u64::MAX);
         self.waiting.range_mut(of_worker).map(|(_, waiting)| waiting)
     }

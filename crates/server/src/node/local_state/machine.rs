@@ -56,13 +56,13 @@ impl Machine {
         &self.statistics
     }
 
-    /// The queue. Empty while this node reads a snapshot, so responses to clients come from [`Machine::whole`].
+    /// The queue. Empty while this node reads a snapshot, so responses to clients come from [`Machine::loaded_state`].
     pub(crate) fn state(&self) -> &State {
         &self.state
     }
 
     /// The queue; `None` while this node reads a snapshot.
-    pub(crate) fn whole(&self) -> Option<&State> {
+    pub(crate) fn loaded_state(&self) -> Option<&State> {
         self.replaced.is_none().then_some(&self.state)
     }
 
@@ -138,7 +138,7 @@ pub(crate) struct StateMachineSnapshot {
     payloads: Arc<PayloadStore>,
     observers: Arc<Observers>,
     snapshot_bytes: u64,
-    settled: CompactedFiles,
+    compacted_files: CompactedFiles,
     _memory: HeldMemory,
 }
 
@@ -155,7 +155,7 @@ impl StateMachine for Machine {
             |reason: &dyn fmt::Display| MachineError(format!("log entry {index}: {reason}"));
         let entry = codec::decode_entry(entry).map_err(|reason| refused(&reason))?;
         for command in &entry.commands {
-            if let Command::Switch(version) = command {
+            if let Command::SwitchVersion(version) = command {
                 version.check().map_err(|reason| refused(&reason))?;
             }
         }
@@ -173,7 +173,7 @@ impl StateMachine for Machine {
     fn apply(&mut self, entry: Entry) -> Vec<Outcome> {
         let (listeners, failures) = (self.observers.listeners(), self.observers.failures());
         let (ends, step_errors) =
-            (failures.asked(&entry), super::job_counters::step_errors(&entry));
+            (failures.attempts_to_watch(&entry), super::job_counters::step_errors(&entry));
         let losses = self.observers.losses();
         let orders = losses.expect(&entry);
         let watchers = self.observers.job_changes();
@@ -190,8 +190,8 @@ impl StateMachine for Machine {
             let jobs = transitions.iter().map(|transition| &transition.job).chain(&reports);
             watchers.wake_with_parents(jobs, &self.state);
         }
-        let waited_ms = self.observers.job_counters().note(wall, &transitions, &applied.outcomes);
-        self.observers.job_counters().note_steps(step_errors, &applied.outcomes, &self.state);
+        let waited_ms = self.observers.job_counters().record(wall, &transitions, &applied.outcomes);
+        self.observers.job_counters().record_steps(step_errors, &applied.outcomes, &self.state);
         self.statistics.count((wall, self.state.version()), &transitions, &waited_ms);
         if !transitions.is_empty() && listeners.is_recording() {
             listeners.on_jobs(wall, transitions);
@@ -201,10 +201,10 @@ impl StateMachine for Machine {
             let new = newest_first.take_while(|(number, _)| *number > audited);
             listeners.on_audit(new.map(|(number, call)| (number, Arc::clone(call))).collect());
         }
-        failures.note(ends, &applied.outcomes, &self.state);
+        failures.record(ends, &applied.outcomes, &self.state);
         self.observers.publish_access(self.state.access());
         self.observers.publish_erased(self.state.erased());
-        let departed = (applied.departed, &self.payloads);
+        let departed = (applied.removed_jobs, &self.payloads);
         let mut changes = applied.changes;
         drop_needless_wake_ups(&mut changes, &applied.outcomes, &self.state);
         self.observers.report(changes, self.state.deadlines(), departed);
@@ -218,7 +218,7 @@ impl StateMachine for Machine {
             payloads: Arc::clone(&self.payloads),
             observers: Arc::clone(&self.observers),
             snapshot_bytes: self.footprint().snapshot_bytes,
-            settled: CompactedFiles::default(),
+            compacted_files: CompactedFiles::default(),
             _memory: self.hold_copy(),
         }
     }
@@ -228,17 +228,18 @@ impl StateMachine for Machine {
             .observers
             .statistics_bytes
             .store(frozen.statistics.snapshot_bytes(), Ordering::Relaxed);
-        frozen.settled = frozen.payloads.settle(&frozen.image, frozen.snapshot_bytes)?;
+        frozen.compacted_files =
+            frozen.payloads.persist_frozen(&frozen.image, frozen.snapshot_bytes)?;
         snapshot::write(
             &frozen.image,
             &frozen.statistics,
-            PayloadSource::Listed(&frozen.settled.listed),
+            PayloadSource::Listed(&frozen.compacted_files.listed),
             out,
         )
     }
 
-    fn kept(frozen: StateMachineSnapshot) {
-        frozen.payloads.on_kept(&frozen.settled);
+    fn on_snapshot_saved(frozen: StateMachineSnapshot) {
+        frozen.payloads.on_kept(&frozen.compacted_files);
     }
 
     fn exporter(&self, head: &[u8]) -> Option<Box<dyn SnapshotExporter>> {
@@ -248,8 +249,8 @@ impl StateMachine for Machine {
             .then(|| Box::new(snapshot::Exporter { bytes_of, unrepaired }) as _)
     }
 
-    fn shed(&self) -> io::Result<()> {
-        self.payloads.shed()
+    fn delete_files(&self) -> io::Result<()> {
+        self.payloads.empty_files()
     }
 
     fn own_files(&self) -> ExternalFileUsage {
@@ -262,14 +263,14 @@ impl StateMachine for Machine {
         self.payloads.is_busy()
     }
 
-    fn stand_in(&self) -> Self {
-        let empty = Self::new(Arc::clone(&self.observers), self.payloads.another());
+    fn placeholder(&self) -> Self {
+        let empty = Self::new(Arc::clone(&self.observers), self.payloads.empty_sibling());
         let old = AppliedPosition { rev: self.rev(), hash: self.hash(), version: self.version() };
         Self { replaced: Some(old), ..empty }
     }
 
     fn restore(&self, source: &mut dyn io::Read) -> Result<Self, MachineError> {
-        let payloads = self.payloads.another();
+        let payloads = self.payloads.empty_sibling();
         let (state, statistics) = snapshot::read(source, Some(&payloads))
             .map_err(|reason| MachineError(format!("queue snapshot: {reason}")))?;
         if state.rev() != self.rev() {

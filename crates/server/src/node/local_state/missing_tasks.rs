@@ -43,12 +43,13 @@ impl MissingTask {
 pub(crate) struct MissingTasks(Mutex<BTreeMap<QueueName, MissingTask>>);
 
 impl MissingTasks {
-    pub(super) fn note_release(&self, job: &JobId, state: &State) {
+    pub(super) fn record_release(&self, job: &JobId, state: &State) {
         let Some(JobOrTombstone::Job(job)) = state.job(job) else { return };
         let (mut queues, at) = (self.lock(), state.wall());
         queues.retain(|_, task| task.is_recent(at));
-        let (since, releases) =
-            queues.remove(&job.queue).map_or((at, 1), |it| (it.since, it.releases + 1));
+        let (since, releases) = queues
+            .remove(&job.queue)
+            .map_or((at, 1), |missing_task| (missing_task.since, missing_task.releases + 1));
         if queues.len() < QUEUES_MAX {
             queues.insert(job.queue, MissingTask { work_type: job.work_type, since, at, releases });
         }

@@ -70,7 +70,7 @@ impl OfflineQueue {
             let entry = Machine::decode(index, &bytes).map_err(io::Error::other)?;
             let wall = entry.stamp.wall;
             let (applied, transitions) = state.apply_watched(entry);
-            let waited_ms = counters.note(wall, &transitions, &applied.outcomes);
+            let waited_ms = counters.record(wall, &transitions, &applied.outcomes);
             statistics.count((wall, state.version()), &transitions, &waited_ms);
             for (rev, payload) in applied.to_store.0 {
                 payloads.add(rev, &payload)?;
@@ -101,7 +101,9 @@ impl OfflineQueue {
         let Self { state, statistics, payloads, salvage, .. } = self;
         let (backup, writer) = Backup::channel(state.rev());
         thread::spawn(move || {
-            writer.write_queue(&state.freeze(), &statistics, damaged, |it| payloads.read(it));
+            writer.write_queue(&state.freeze(), &statistics, damaged, |stored_payload| {
+                payloads.read(stored_payload)
+            });
             drop(salvage);
         });
         backup

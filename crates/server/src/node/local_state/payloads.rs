@@ -90,7 +90,7 @@ impl PayloadStore {
     }
 
     /// Creates an empty store for another state in the same folder.
-    pub(crate) fn another(&self) -> Arc<Self> {
+    pub(crate) fn empty_sibling(&self) -> Arc<Self> {
         Self::new(Arc::clone(&self.folder))
     }
 

@@ -43,7 +43,7 @@ impl QueueMonitor {
     pub(crate) async fn run(self: Arc<Self>) {
         loop {
             let began = Instant::now();
-            self.look();
+            self.check_now();
             sleep(CHECK_INTERVAL.max(began.elapsed() * LOOK_SHARE)).await;
         }
     }
@@ -52,19 +52,19 @@ impl QueueMonitor {
     pub(crate) fn maybe_check(&self) {
         let are_few = self.lock().len() <= QUEUES_ON_REQUEST_MAX;
         if are_few {
-            self.look();
+            self.check_now();
         }
     }
 
     /// Checks every queue, [`QUEUES_PER_CHECK`] at a time.
-    fn look(&self) {
+    fn check_now(&self) {
         let at = Instant::now();
         let recent = self.observers.job_counters().take_recent();
         let mut names = BTreeSet::new();
         let mut after = None;
         loop {
-            let seen = self.replica.look(|machine| {
-                let state = machine.whole()?;
+            let seen = self.replica.read_machine(|machine| {
+                let state = machine.loaded_state()?;
                 let views = state.queues_after(after.as_ref(), QUEUES_PER_CHECK);
                 Some((self.failure_times(state, &views), views, state.wall()))
             });
@@ -96,7 +96,7 @@ impl QueueMonitor {
     }
 
     /// The queues at the last check, by name.
-    pub(crate) fn work(&self) -> Vec<(QueueName, QueueActivity)> {
+    pub(crate) fn activities(&self) -> Vec<(QueueName, QueueActivity)> {
         let queues = self.lock();
         queues.iter().map(|(name, seen)| (name.clone(), seen.clone())).collect()
     }

@@ -64,7 +64,7 @@ pub fn restore(
     environment: raft::Environment,
     now: WallMs,
 ) -> Result<RestoreSummary, RestoreError> {
-    let without_payload = CheckedReader::of(&backup).finish()?.without_payload.len();
+    let without_payload = CheckedReader::from_source(&backup).finish()?.without_payload.len();
     backup.seek(SeekFrom::Start(HEAD_BYTES as u64))?;
     let (state, statistics) = successor(&mut &backup, now)?;
     let image = state.freeze();
@@ -75,7 +75,7 @@ pub fn restore(
     let mut payloads = snapshot::payloads(&mut backup)
         .map_err(|error| RestoreError::Refused(error.to_string()))?
         .peekable();
-    let store = PayloadStore::new(PayloadFolder::of(Arc::clone(&environment.disk), options));
+    let store = PayloadStore::new(PayloadFolder::build(Arc::clone(&environment.disk), options));
     raft::begin_with_copy(options, environment, |out| {
         // Only now the directory is known to be empty, and locked.
         let mut batch = Vec::new();
@@ -85,7 +85,7 @@ pub fn restore(
                 store.append(&mem::take(&mut batch))?;
             }
         }
-        let settled = store.settle(&image, 0)?;
+        let settled = store.persist_frozen(&image, 0)?;
         snapshot::write(&image, &statistics, PayloadSource::Listed(&settled.listed), out)
     })?;
     Ok(restored)
@@ -97,7 +97,7 @@ pub fn restore(
 /// # Errors
 /// [`RestoreError`].
 pub fn verify_backup(backup: impl Read, now: WallMs) -> Result<BackupContents, RestoreError> {
-    let mut backup = CheckedReader::of(backup);
+    let mut backup = CheckedReader::from_source(backup);
     let head = backup.read_exact(&mut [0; HEAD_BYTES]).map_err(RestoreError::from);
     let restored = head.and_then(|()| successor(&mut backup, now).map(drop));
     // Damage explains a refusal better than the record at which it showed.
@@ -110,7 +110,7 @@ fn successor(source: &mut dyn Read, now: WallMs) -> Result<(State, Statistics), 
     let refused =
         |error: state::RestoreError<SnapshotError>| RestoreError::Refused(error.to_string());
     let (mut state, mut statistics) = snapshot::read(source, None).map_err(refused)?;
-    statistics.note_gap(state.wall(), now);
+    statistics.record_gap(state.wall(), now);
     state.fail_jobs_without_payload();
     let state = state.succeeded(now).ok_or_else(|| {
         RestoreError::Refused(
@@ -129,7 +129,7 @@ struct CheckedReader<R> {
 }
 
 impl<R: Read> CheckedReader<R> {
-    fn of(source: R) -> Self {
+    fn from_source(source: R) -> Self {
         Self { source, check: BackupVerifier::default(), error: None }
     }
 

@@ -41,7 +41,7 @@ pub enum UsageDimension {
 impl UsageDimension {
     const ALL: [Self; 3] = [Self::Queue, Self::WorkType, Self::Share];
 
-    fn of(self, transition: &Transition) -> &str {
+    fn value_in(self, transition: &Transition) -> &str {
         match self {
             Self::Queue => transition.queue.as_str(),
             Self::WorkType => transition.work_type.as_str(),
@@ -122,7 +122,7 @@ impl Statistics {
         // Most entries are about one queue, so runs of transitions are added up first.
         let mut waited_ms = waited_ms.iter().copied();
         for run in transitions.chunk_by(|one, next| one.queue == next.queue) {
-            let rates = JobThroughput::of(run.iter().zip(waited_ms.by_ref()));
+            let rates = JobThroughput::new(run.iter().zip(waited_ms.by_ref()));
             for series in &mut self.rates {
                 series.add(at, run[0].queue.as_str(), &rates);
             }
@@ -135,17 +135,17 @@ impl Statistics {
             (&one.queue, &one.work_type, &one.share) == (&next.queue, &next.work_type, &next.share)
         };
         for run in transitions.chunk_by(is_same) {
-            let usage = JobRunTotals::of(run);
+            let usage = JobRunTotals::from_transitions(run);
             for (key, of_key) in UsageDimension::ALL.iter().zip(&mut self.usage) {
                 for series in of_key {
-                    series.add(at, key.of(&run[0]), &usage);
+                    series.add(at, key.value_in(&run[0]), &usage);
                 }
             }
         }
     }
 
     /// Notes that the jobs of this time are unknown.
-    pub(super) fn note_gap(&mut self, from: WallMs, to: WallMs) {
+    pub(super) fn record_gap(&mut self, from: WallMs, to: WallMs) {
         let gaps = &mut self.coverage.gaps;
         gaps.push((from, to));
         gaps.drain(..gaps.len().saturating_sub(GAPS_MAX));

@@ -15,7 +15,7 @@ pub(crate) fn leave_unused_cluster(
     disk: &Arc<dyn raft::Disk>,
 ) -> Result<bool, raft::OpenError> {
     let is_own = |command: &Command| match command {
-        Command::Switch(_) | Command::TakeOver(_) => true,
+        Command::SwitchVersion(_) | Command::BeginTerm(_) => true,
         Command::Operate(operation) => matches!(operation.action, Action::CloseCluster { .. }),
         _ => false,
     };

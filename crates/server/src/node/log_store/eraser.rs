@@ -15,8 +15,8 @@ pub(super) struct Eraser {
     /// The erased jobs at the last search of the store.
     erased: ErasedJobs,
     searched_at: Option<Instant>,
-    /// The [`Budget::removals_asked`] at that search.
-    asked: u64,
+    /// The [`Budget::removals_requested`] at that search.
+    request_count: u64,
     /// The jobs that it has found, and that aren't deleted yet.
     found: Vec<(JobId, JobNumber)>,
     /// Whether the store may have output of these erased jobs that isn't in `found`.
@@ -25,9 +25,10 @@ pub(super) struct Eraser {
 
 impl Eraser {
     /// Notes a request before the store handles it. A copy of a piece may arrive after its job was erased.
-    pub(super) fn note(&mut self, request: &LogRequest) {
+    pub(super) fn record(&mut self, request: &LogRequest) {
         if let LogRequest::Write(writes) = request {
-            self.must_search |= writes.iter().any(|it| self.erased.contains(it.header.number));
+            self.must_search |=
+                writes.iter().any(|log_write| self.erased.contains(log_write.header.number));
         }
     }
 
@@ -48,8 +49,8 @@ impl Eraser {
         }
 
         let is_done = self.found.is_empty() && !self.must_search;
-        if is_done && *budget.removals_done.borrow() < self.asked {
-            budget.removals_done.send_replace(self.asked);
+        if is_done && *budget.removals_done.borrow() < self.request_count {
+            budget.removals_done.send_replace(self.request_count);
         }
         !self.found.is_empty()
     }
@@ -61,12 +62,12 @@ impl Eraser {
         budget: &Budget,
         is_needed: &impl Fn(&LogHeader) -> bool,
     ) {
-        let asked = budget.removals_asked.load(Acquire);
+        let requested = budget.removals_requested.load(Acquire);
         let is_due = self.searched_at.is_none_or(|at| at.elapsed() >= CHECK_INTERVAL);
-        if !is_due && asked == self.asked {
+        if !is_due && requested == self.request_count {
             return;
         }
-        self.asked = asked;
+        self.request_count = requested;
 
         let Some(erased) = budget.erased.get().map(|erased| erased.borrow().clone()) else {
             return;
@@ -76,7 +77,9 @@ impl Eraser {
         }
 
         // Once the set has forgotten its oldest numbers, it also has jobs that are still in the state.
-        let headers = files.headers().filter(|it| erased.contains(it.number) && !is_needed(it));
+        let headers = files
+            .headers()
+            .filter(|log_header| erased.contains(log_header.number) && !is_needed(log_header));
         self.found = headers.map(|header| (header.job.clone(), header.number)).collect();
         self.erased = erased;
         self.searched_at = Some(Instant::now());

@@ -87,11 +87,13 @@ impl JobFiles {
     fn load(folder: &Path) -> io::Result<Self> {
         let mut job = Self::default();
         for entry in fs::read_dir(folder)? {
-            let (path, metadata) = entry.and_then(|it| Ok((it.path(), it.metadata()?)))?;
-            let part = if metadata.is_file() { Stream::of_file(&path)? } else { None };
+            let (path, metadata) = entry.and_then(|entry| Ok((entry.path(), entry.metadata()?)))?;
+            let part = if metadata.is_file() { Stream::from_file(&path)? } else { None };
             let belongs = |part: &Stream| {
                 folder.ends_with(folder_name(&part.header.job))
-                    && job.header().is_none_or(|it| it.generation() == part.header.generation())
+                    && job.header().is_none_or(|log_header| {
+                        log_header.generation() == part.header.generation()
+                    })
             };
             match part.filter(belongs) {
                 Some(part) => job.stream(&part.header).absorb(&part),
@@ -141,9 +143,9 @@ impl LogFiles {
     /// Handles a request. `None` if the disk failed.
     pub(super) fn respond(&mut self, request: LogRequest, limit: Usage) -> Option<LogResponse> {
         Some(match request {
-            LogRequest::Write(writes) => {
-                LogResponse::Written(writes.iter().map(|it| self.write(it, limit)).collect())
-            }
+            LogRequest::Write(writes) => LogResponse::Written(
+                writes.iter().map(|log_write| self.write(log_write, limit)).collect(),
+            ),
             LogRequest::List(id) => {
                 let streams = self.jobs.get(&id).into_iter().flat_map(|job| &job.streams);
                 LogResponse::Listed(streams.map(Stream::stored).collect())
@@ -182,7 +184,8 @@ impl LogFiles {
     /// Deletes the output of the job with this id and number, if it is stored. Returns `false` if the disk failed.
     pub(super) fn erase(&mut self, id: &JobId, number: JobNumber) -> bool {
         let stored = self.jobs.get(id).and_then(JobFiles::header).map(|header| header.number);
-        stored != Some(number) || self.delete(id).inspect_err(|it| self.reload(id, it)).is_ok()
+        stored != Some(number)
+            || self.delete(id).inspect_err(|error| self.reload(id, error)).is_ok()
     }
 
     /// See [`EvictionOrder::recheck_needs`].
@@ -210,7 +213,10 @@ impl LogFiles {
             return false;
         }
         if write.text.is_empty()
-            && self.jobs.get(id).is_none_or(|it| it.position(write.header.token).is_err())
+            && self
+                .jobs
+                .get(id)
+                .is_none_or(|job_files| job_files.position(write.header.token).is_err())
         {
             return true;
         }
@@ -294,5 +300,6 @@ fn folder_name(id: &JobId) -> String {
 }
 
 fn microseconds(time: SystemTime) -> u64 {
-    time.duration_since(UNIX_EPOCH).map_or(0, |it| it.as_micros().try_into().unwrap_or(0))
+    time.duration_since(UNIX_EPOCH)
+        .map_or(0, |duration| duration.as_micros().try_into().unwrap_or(0))
 }

@@ -65,7 +65,7 @@ impl Stream {
     }
 
     /// Reads the header of one file. `None` if the file is damaged.
-    pub(super) fn of_file(path: &Path) -> io::Result<Option<Self>> {
+    pub(super) fn from_file(path: &Path) -> io::Result<Option<Self>> {
         let mut file = File::open(path)?;
         let (file_len, mut prefix) = (file.metadata()?.len(), [0; PREFIX_BYTES]);
         if file_len < PREFIX_BYTES as u64 {
@@ -102,12 +102,13 @@ impl Stream {
     }
 
     pub(super) fn usage(&self) -> Usage {
-        let blocks = |it: &Segment| (it.header_len + it.len).next_multiple_of(BLOCK_BYTES);
+        let blocks =
+            |segment: &Segment| (segment.header_len + segment.len).next_multiple_of(BLOCK_BYTES);
         Usage { bytes: self.segments.iter().map(blocks).sum(), files: self.segments.len() as u64 }
     }
 
     pub(super) fn stored(&self) -> StoredLog {
-        let ranges = union(self.segments.iter().map(|it| it.offset..it.end()));
+        let ranges = union(self.segments.iter().map(|segment| segment.offset..segment.end()));
         StoredLog { header: self.header.clone(), ranges, end: self.end }
     }
 
@@ -154,7 +155,8 @@ impl Stream {
     fn trim(&mut self, folder: &Path) -> io::Result<()> {
         loop {
             let head = self.segments.partition_point(|segment| segment.offset < HEAD_BYTES);
-            let later_bytes: u64 = self.segments.iter().skip(head + 1).map(|it| it.len).sum();
+            let later_bytes: u64 =
+                self.segments.iter().skip(head + 1).map(|segment| segment.len).sum();
             let index = match (later_bytes >= TAIL_BYTES, self.segments.len() > SEGMENTS_MAX) {
                 (true, _) => head,
                 (false, true) => head.min(SEGMENTS_MAX / 2),
@@ -174,12 +176,15 @@ impl Stream {
             File::open(self.path(folder, segment.offset))?.read_exact_at(&mut bytes, position)?;
             Ok(LogFragment { token: self.header.token, offset: part.start, bytes: bytes.into() })
         };
-        let overlaps = |it: &&Segment| it.offset < range.end && range.start < it.end();
+        let overlaps =
+            |segment: &&Segment| segment.offset < range.end && range.start < segment.end();
         self.segments.iter().filter(overlaps).map(read).collect()
     }
 
     pub(super) fn delete(self, folder: &Path) -> io::Result<()> {
-        self.segments.iter().try_for_each(|it| fs::remove_file(self.path(folder, it.offset)))
+        self.segments
+            .iter()
+            .try_for_each(|segment| fs::remove_file(self.path(folder, segment.offset)))
     }
 
     fn path(&self, folder: &Path, offset: u64) -> PathBuf {

@@ -35,18 +35,20 @@ fn ranges(files: &mut LogFiles, job: &str) -> Vec<(u64, u64)> {
     else {
         panic!()
     };
-    logs.iter().flat_map(|log| &log.ranges).map(|it| (it.start, it.end)).collect()
+    logs.iter().flat_map(|log| &log.ranges).map(|range| (range.start, range.end)).collect()
 }
 
 fn read(files: &mut LogFiles, job: &str, range: Range<u64>) -> Option<String> {
     let response = files.respond(LogRequest::Read(id(job), vec![(Token(3), range)]), UNLIMITED)?;
     let LogResponse::Read(fragments) = response else { panic!() };
-    Some(fragments.iter().map(|it| str::from_utf8(&it.bytes).unwrap()).collect())
+    Some(
+        fragments.iter().map(|log_fragment| str::from_utf8(&log_fragment.bytes).unwrap()).collect(),
+    )
 }
 
 /// The files in the folders of a directory.
 fn paths(directory: &Path) -> Vec<PathBuf> {
-    let inside = |folder: &Path| fs::read_dir(folder).unwrap().map(|it| it.unwrap().path());
+    let inside = |folder: &Path| fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
     inside(directory).flat_map(|folder| inside(&folder)).collect()
 }
 
@@ -136,7 +138,7 @@ fn eviction_takes_unneeded_jobs_of_all_queues_first_beginning_with_the_largest()
         let limit = Usage { bytes: files.usage().bytes - 1, ..UNLIMITED };
         files.evict(limit, &|header| header.job == id("failed"));
         let is_new = |job: &&str| !evicted.contains(job) && ranges(&mut files, job).is_empty();
-        let job = jobs.map(|it| it.0).into_iter().find(is_new);
+        let job = jobs.map(|entry| entry.0).into_iter().find(is_new);
         evicted.push(job.unwrap());
     }
     assert_eq!(evicted, ["silent", "recent", "quiet", "failed"]);

@@ -12,7 +12,7 @@ pub(in crate::node) trait GossipDelegate: Send + Sync + 'static {
 
     /// The kind of the member with this name, from the process's own knowledge. `said` is the member's
     /// metadata. `None` if the process doesn't know the member, so that only its metadata counts.
-    fn kind_of(&self, name: &str, said: Option<&MemberMetadata>) -> Option<MemberRole>;
+    fn kind_of(&self, name: &str, metadata: Option<&MemberMetadata>) -> Option<MemberRole>;
 
     /// Further addresses of nodes that it knows, `host:port`, besides the seeds that it was configured
     /// with.

@@ -83,7 +83,7 @@ impl Gossip {
     ///
     /// # Errors
     /// [`OpenError`]; then nothing runs.
-    pub async fn of_worker(
+    pub async fn for_worker(
         options: MemberOptions,
         session: watch::Receiver<u64>,
         labels: BTreeMap<String, String>,
@@ -91,7 +91,7 @@ impl Gossip {
     ) -> Result<Self, OpenError> {
         let first = *session.borrow();
         let delegate = Arc::new(WorkerDelegate {
-            metadata: MemberMetadata::of_worker(first, labels),
+            metadata: MemberMetadata::for_worker(first, labels),
             session,
         });
         Self::open(options, delegate, environment).await
@@ -120,7 +120,7 @@ impl Gossip {
 
     /// The known command workers, including those that are down.
     pub fn workers(&self) -> Vec<WorkerMember> {
-        self.inner.members().into_iter().filter_map(WorkerMember::of).collect()
+        self.inner.members().into_iter().filter_map(WorkerMember::from_member).collect()
     }
 
     /// Sends the events of command workers from now on.

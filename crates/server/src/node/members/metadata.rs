@@ -86,7 +86,7 @@ pub struct MemberMetadata {
 
 impl MemberMetadata {
     /// The metadata of a command worker that claims under `session`.
-    pub fn of_worker(session: u64, labels: BTreeMap<String, String>) -> Self {
+    pub fn for_worker(session: u64, labels: BTreeMap<String, String>) -> Self {
         Self {
             kind: MemberRole::Worker,
             session,

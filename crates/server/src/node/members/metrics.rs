@@ -18,8 +18,8 @@ pub struct GossipMetrics {
 
 impl GossipMetrics {
     /// The number of members that are `wanted`.
-    pub fn count(&self, wanted: impl Fn(MemberState, Option<MemberRole>) -> bool) -> usize {
-        let members = self.members.iter().filter(|((state, kind), _)| wanted(*state, *kind));
+    pub fn count(&self, matches: impl Fn(MemberState, Option<MemberRole>) -> bool) -> usize {
+        let members = self.members.iter().filter(|((state, kind), _)| matches(*state, *kind));
         members.map(|(_, count)| count).sum()
     }
 

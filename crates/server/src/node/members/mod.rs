@@ -37,5 +37,5 @@ pub use metadata::{MemberMetadata, MemberRole};
 pub use metrics::GossipMetrics;
 pub use options::{GossipOptions, MemberEnvironment, MemberOptions};
 pub(crate) use replica::ReplicaDelegate;
-pub(crate) use sessions::{WorkerSessions, holdings_in_reach};
+pub(crate) use sessions::{WorkerSessions, visible_leases};
 pub use workers::{WorkerMember, WorkerSessionEvent};

@@ -75,7 +75,7 @@ pub struct MemberEnvironment {
 
 impl MemberEnvironment {
     /// The environment of this machine, with a random seed.
-    pub fn of_machine() -> Self {
+    pub fn system() -> Self {
         let seed = u64::try_from(Ulid::generate().random() & u128::from(u64::MAX));
         Self {
             datagrams: Arc::new(OsDatagramNet),

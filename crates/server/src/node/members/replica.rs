@@ -38,8 +38,8 @@ impl GossipDelegate for ReplicaDelegate {
         }
     }
 
-    fn kind_of(&self, name: &str, said: Option<&MemberMetadata>) -> Option<MemberRole> {
-        configured(&self.replica.status().borrow(), name, said.map(|metadata| metadata.raft_id))
+    fn kind_of(&self, name: &str, id: Option<&MemberMetadata>) -> Option<MemberRole> {
+        configured(&self.replica.status().borrow(), name, id.map(|metadata| metadata.raft_id))
     }
 
     fn addresses(&self) -> Vec<String> {
@@ -52,7 +52,7 @@ impl GossipDelegate for ReplicaDelegate {
     /// Raft is only notified of the leader's silence, and this node is one witness among others there.
     fn on_suspect(&self, name: &str) {
         if leads_another(&self.replica.status().borrow(), name) {
-            self.replica.witness(name);
+            self.replica.report_suspicion(name);
         }
     }
 
@@ -83,7 +83,7 @@ fn kind(status: &Status) -> MemberRole {
 /// The kind of the member with this name, according to the configuration; `None` if it isn't in there. A
 /// member with another Raft id than the configured id isn't: it has an empty directory, or isn't a node.
 fn configured(status: &Status, name: &str, raft_id: Option<u64>) -> Option<MemberRole> {
-    let is_it = |peer: &Peer| peer.label == name && raft_id.is_none_or(|said| said == peer.id);
+    let is_it = |peer: &Peer| peer.label == name && raft_id.is_none_or(|id| id == peer.id);
     if status.voters.iter().any(is_it) {
         Some(MemberRole::Voter)
     } else {

@@ -36,43 +36,45 @@ impl WorkerSessions {
     }
 
     /// Notes that the worker of a client's claim is alive.
-    pub(crate) fn note_claim(&self, claim: &Claim) {
+    pub(crate) fn record_claim(&self, claim: &Claim) {
         if let Some(session) = claim.session {
-            self.last_requests.note(&claim.worker, session, self.clock.wall_ms());
+            self.last_requests.record(&claim.worker, session, self.clock.wall_ms());
         }
     }
 
     /// Notes that the holders of these commands' tokens are alive.
-    pub(crate) fn note_holders(&self, commands: &[Command]) {
+    pub(crate) fn record_holders(&self, commands: &[Command]) {
         if self.gossip.is_none() {
             return;
         }
-        if commands.iter().flat_map(Command::holdings).next().is_none() {
+        if commands.iter().flat_map(Command::leases).next().is_none() {
             return;
         }
-        let holders: BTreeSet<_> = self.replica.look(|machine| {
+        let holders: BTreeSet<_> = self.replica.read_machine(|machine| {
             let state = machine.state();
-            let named = commands.iter().flat_map(|command| holdings_in_reach(state, command));
-            named.filter_map(|holding| state.session_under(holding)).collect()
+            let named = commands.iter().flat_map(|command| visible_leases(state, command));
+            named.filter_map(|lease| state.session_under(lease)).collect()
         });
         for (worker, session) in holders {
-            self.last_requests.note(&worker, session, self.clock.wall_ms());
+            self.last_requests.record(&worker, session, self.clock.wall_ms());
         }
     }
 
     /// Notes that this session has called some node within the last `within`.
-    pub(crate) fn note_heard(&self, worker: &WorkerId, session: u64, within: Duration) {
+    pub(crate) fn record_contact(&self, worker: &WorkerId, session: u64, within: Duration) {
         let within_ms = u64::try_from(within.as_millis()).unwrap_or(u64::MAX);
-        self.last_requests.note(worker, session, self.clock.wall_ms().saturating_sub(within_ms));
+        self.last_requests.record(worker, session, self.clock.wall_ms().saturating_sub(within_ms));
     }
 
     /// This node's view of a worker's session; `None` if its gossip doesn't know the session.
     pub(crate) fn verdict_on(&self, worker: &WorkerId, session: u64) -> Option<SessionDownVote> {
         let mut members = self.gossip.as_ref()?.workers().into_iter();
-        let member = members.find(|it| it.name == worker.as_str() && it.session == session)?;
+        let member = members.find(|worker_member| {
+            worker_member.name == worker.as_str() && worker_member.session == session
+        })?;
         Some(if member.state != MemberState::Down {
             SessionDownVote::NotDown
-        } else if self.last_requests.has_asked_since(worker, session, member.since_wall_ms) {
+        } else if self.last_requests.has_request_since(worker, session, member.since_wall_ms) {
             SessionDownVote::Asked
         } else {
             SessionDownVote::Down
@@ -81,14 +83,14 @@ impl WorkerSessions {
 }
 
 /// The tokens in a holder's call whose jobs exist for the caller. Fencing tokens can be guessed, so the others are no sign of life.
-pub(crate) fn holdings_in_reach<'call>(
+pub(crate) fn visible_leases<'call>(
     state: &'call State,
     command: &'call Command,
 ) -> impl Iterator<Item = &'call LeaseRef> {
-    command.holdings().filter(move |holding| {
-        let Command::Within(within) = command else { return true };
-        let queue = state.outline(&holding.job).and_then(|job| job.queue);
-        queue.is_some_and(|queue| within.reach.has(&queue))
+    command.leases().filter(move |lease| {
+        let Command::Restricted(within) = command else { return true };
+        let queue = state.outline(&lease.job).and_then(|job| job.queue);
+        queue.is_some_and(|queue| within.restriction.has(&queue))
     })
 }
 
@@ -100,7 +102,7 @@ struct SessionLastSeenTimes(Mutex<BTreeMap<WorkerId, (u64, u64)>>);
 
 impl SessionLastSeenTimes {
     /// Notes a request of this session.
-    fn note(&self, worker: &WorkerId, session: u64, now_ms: u64) {
+    fn record(&self, worker: &WorkerId, session: u64, now_ms: u64) {
         let mut requests = self.0.lock().expect("nothing panics while the requests are locked");
         if let Some(last) = requests.get_mut(worker) {
             *last = (session, if last.0 == session { last.1.max(now_ms) } else { now_ms });
@@ -117,17 +119,19 @@ impl SessionLastSeenTimes {
     }
 
     /// Whether this session has requested something since `since_ms`.
-    fn has_asked_since(&self, worker: &WorkerId, session: u64, since_ms: u64) -> bool {
+    fn has_request_since(&self, worker: &WorkerId, session: u64, since_ms: u64) -> bool {
         let requests = self.0.lock().expect("nothing panics while the requests are locked");
-        requests.get(worker).is_some_and(|(asked, at_ms)| *asked == session && *at_ms > since_ms)
+        requests
+            .get(worker)
+            .is_some_and(|(seen_session, at_ms)| *seen_session == session && *at_ms > since_ms)
     }
 }
 
 #[cfg(test)]
 impl WorkerSessions {
     /// Whether this session has ever requested something from this node.
-    pub(crate) fn has_heard_of(&self, worker: &WorkerId, session: u64) -> bool {
-        self.last_requests.has_asked_since(worker, session, 0)
+    pub(crate) fn has_seen(&self, worker: &WorkerId, session: u64) -> bool {
+        self.last_requests.has_request_since(worker, session, 0)
     }
 }
 
@@ -145,7 +149,7 @@ mod tests {
         let mut state = State::default();
         let jobs = ["a", "b"].map(|name| NewJob { queue: queue(name), ..new_job(name) }).into();
         state.apply(entry(1, vec![Command::Add(Add { jobs })]));
-        let count = |command: Command| holdings_in_reach(&state, &command).count();
+        let count = |command: Command| visible_leases(&state, &command).count();
         assert_eq!(count(heartbeat("b", 1)), 1);
         assert_eq!(count(reach().limit(heartbeat("a", 1))), 1);
         assert_eq!(count(reach().limit(heartbeat("b", 1))), 0);
@@ -155,19 +159,19 @@ mod tests {
     #[test]
     fn only_a_later_request_of_the_same_session_objects() {
         let requests = SessionLastSeenTimes::default();
-        requests.note(&worker("w"), 7, 1_000);
-        requests.note(&worker("w"), 7, 500);
-        assert!(requests.has_asked_since(&worker("w"), 7, 999));
-        assert!(!requests.has_asked_since(&worker("w"), 7, 1_000));
-        assert!(!requests.has_asked_since(&worker("w"), 8, 0));
-        assert!(!requests.has_asked_since(&worker("v"), 7, 0));
+        requests.record(&worker("w"), 7, 1_000);
+        requests.record(&worker("w"), 7, 500);
+        assert!(requests.has_request_since(&worker("w"), 7, 999));
+        assert!(!requests.has_request_since(&worker("w"), 7, 1_000));
+        assert!(!requests.has_request_since(&worker("w"), 8, 0));
+        assert!(!requests.has_request_since(&worker("v"), 7, 0));
     }
 
     #[test]
     fn the_list_of_workers_is_bounded() {
         let requests = SessionLastSeenTimes::default();
         for number in 0..=WORKERS_MAX {
-            requests.note(&worker(&format!("w{number}")), 1, number as u64);
+            requests.record(&worker(&format!("w{number}")), 1, number as u64);
         }
         let kept = requests.0.lock().unwrap();
         assert!(kept.len() <= WORKERS_MAX / 2 + 1);
@@ -178,9 +182,9 @@ mod tests {
     #[test]
     fn every_token_of_a_heartbeat_names_its_holder() {
         let Command::Heartbeat(mut beats) = heartbeat("a", 1) else { unreachable!() };
-        let second = HeartbeatItem { holding: holding("b", 2), lease_ms: None, progress: None };
+        let second = HeartbeatItem { lease: holding("b", 2), lease_ms: None, progress: None };
         beats.items.push(second);
-        let named = |command: &Command| command.holdings().cloned().collect::<Vec<_>>();
+        let named = |command: &Command| command.leases().cloned().collect::<Vec<_>>();
         let both = [holding("a", 1), holding("b", 2)];
         assert_eq!(named(&Command::Heartbeat(beats)), both);
         assert_eq!(named(&complete("a", 1)), [holding("a", 1)]);

@@ -103,7 +103,7 @@ impl StartParams {
             Environment { net: datagrams, clock: Arc::new(move || clock.wall_ms()), seed };
         let membership = Membership::open(options, environment).await?;
         if advertised.parse::<SocketAddr>().is_err() {
-            membership.answers_to(advertised);
+            membership.set_advertised_name(advertised);
         }
         let events = membership.events();
         let _ = inner.membership.set(membership.clone());

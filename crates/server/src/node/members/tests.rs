@@ -35,7 +35,7 @@ struct RecordingDelegate {
 }
 
 impl RecordingDelegate {
-    fn of(kind: MemberRole, raft_address: &str) -> Arc<Self> {
+    fn new(kind: MemberRole, raft_address: &str) -> Arc<Self> {
         let metadata =
             MemberMetadata { kind, raft_address: raft_address.to_owned(), ..node_metadata() };
         Arc::new(Self {
@@ -73,13 +73,13 @@ impl GossipDelegate for RecordingDelegate {
 fn node_metadata() -> MemberMetadata {
     MemberMetadata {
         http_address: "127.0.0.1:1".to_owned(),
-        ..MemberMetadata::of_worker(0, [].into())
+        ..MemberMetadata::for_worker(0, [].into())
     }
 }
 
 fn worker(session: u64) -> Arc<WorkerDelegate> {
     Arc::new(WorkerDelegate {
-        metadata: MemberMetadata::of_worker(session, [].into()),
+        metadata: MemberMetadata::for_worker(session, [].into()),
         session: tokio::sync::watch::channel(session).1,
     })
 }
@@ -111,7 +111,7 @@ async fn sealed_member(
     };
     let seed = name.bytes().map(u64::from).sum();
     let runtime = RaftRuntimeChoice::Current;
-    let environment = MemberEnvironment { seed, runtime, ..MemberEnvironment::of_machine() };
+    let environment = MemberEnvironment { seed, runtime, ..MemberEnvironment::system() };
     Gossip::open(options, delegate, environment).await.unwrap()
 }
 
@@ -144,7 +144,7 @@ async fn down(events: &mut broadcast::Receiver<WorkerSessionEvent>) -> (String, 
 
 #[tokio::test]
 async fn a_worker_is_listed_and_its_end_is_told() {
-    let node = member("n1", RecordingDelegate::of(MemberRole::Voter, "n1:1"), &[]).await;
+    let node = member("n1", RecordingDelegate::new(MemberRole::Voter, "n1:1"), &[]).await;
     let mut events = node.worker_events();
     let killed = member("w1", worker(71), &[&node]).await;
     let leaving = member("w2", worker(72), &[&node]).await;
@@ -163,7 +163,7 @@ async fn a_worker_is_listed_and_its_end_is_told() {
 
 #[tokio::test]
 async fn a_workers_new_session_replaces_the_old_one() {
-    let node = member("n1", RecordingDelegate::of(MemberRole::Voter, "n1:1"), &[]).await;
+    let node = member("n1", RecordingDelegate::new(MemberRole::Voter, "n1:1"), &[]).await;
     let first = member("w", worker(1), &[&node]).await;
     knows(&node, "w", MemberRole::Worker, MemberState::Alive).await;
     first.stop().await;
@@ -177,10 +177,10 @@ async fn a_workers_new_session_replaces_the_old_one() {
 
 #[tokio::test]
 async fn a_failed_probe_is_told_before_the_member_is_down() {
-    let noting = RecordingDelegate::of(MemberRole::Voter, "n1:1");
+    let noting = RecordingDelegate::new(MemberRole::Voter, "n1:1");
     let node = member("n1", noting.clone(), &[]).await;
     let mut changes = node.changes();
-    let killed = member("n2", RecordingDelegate::of(MemberRole::Voter, "n2:1"), &[&node]).await;
+    let killed = member("n2", RecordingDelegate::new(MemberRole::Voter, "n2:1"), &[&node]).await;
     knows(&node, "n2", MemberRole::Voter, MemberState::Alive).await;
     killed.stop().await;
     // There is no other member that could report n2, so the node's own probe must have failed.
@@ -200,8 +200,8 @@ async fn a_failed_probe_is_told_before_the_member_is_down() {
 #[tokio::test]
 async fn only_a_fresh_node_is_told_where_nodes_are() {
     let (fresh, voter) = (
-        RecordingDelegate::of(MemberRole::Fresh, "n1:1"),
-        RecordingDelegate::of(MemberRole::Voter, "n2:1"),
+        RecordingDelegate::new(MemberRole::Fresh, "n1:1"),
+        RecordingDelegate::new(MemberRole::Voter, "n2:1"),
     );
     let one = member("n1", fresh.clone(), &[]).await;
     let other = member("n2", voter.clone(), &[&one]).await;
@@ -221,9 +221,9 @@ async fn only_a_fresh_node_is_told_where_nodes_are() {
 
 #[tokio::test]
 async fn metadata_is_published_again_when_it_changes() {
-    let noting = RecordingDelegate::of(MemberRole::Fresh, "n1:1");
+    let noting = RecordingDelegate::new(MemberRole::Fresh, "n1:1");
     let one = member("n1", noting.clone(), &[]).await;
-    let other = member("n2", RecordingDelegate::of(MemberRole::Voter, "n2:1"), &[&one]).await;
+    let other = member("n2", RecordingDelegate::new(MemberRole::Voter, "n2:1"), &[&one]).await;
     knows(&other, "n1", MemberRole::Fresh, MemberState::Alive).await;
     noting.metadata.lock().unwrap().kind = MemberRole::Learner;
     knows(&other, "n1", MemberRole::Learner, MemberState::Alive).await;
@@ -232,7 +232,7 @@ async fn metadata_is_published_again_when_it_changes() {
 
 #[tokio::test]
 async fn members_are_found_where_the_subject_knows_nodes_to_be() {
-    let one = member("n1", RecordingDelegate::of(MemberRole::Voter, "n1:1"), &[]).await;
+    let one = member("n1", RecordingDelegate::new(MemberRole::Voter, "n1:1"), &[]).await;
     let address = find(&one, "n1").unwrap().address.to_string();
     let delegate = RecordingDelegate {
         metadata: Mutex::new(MemberMetadata { kind: MemberRole::Voter, ..node_metadata() }),
@@ -248,7 +248,7 @@ async fn members_are_found_where_the_subject_knows_nodes_to_be() {
 #[tokio::test]
 async fn only_members_with_the_key_are_heard() {
     let keyring = |byte| Keyring::parse(&Keyring::generate([byte; 32])).unwrap();
-    let voter = |address| RecordingDelegate::of(MemberRole::Voter, address);
+    let voter = |address| RecordingDelegate::new(MemberRole::Voter, address);
     let one = sealed_member("n1", voter("n1:1"), &[], Some(keyring(1))).await;
     let other = sealed_member("n2", voter("n2:1"), &[&one], Some(keyring(1))).await;
     knows(&one, "n2", MemberRole::Voter, MemberState::Alive).await;
@@ -280,7 +280,7 @@ async fn a_node_starts_although_its_name_leads_nowhere() {
         keyring: None,
         seeds: vec![],
     };
-    let environment = MemberEnvironment::of_machine();
+    let environment = MemberEnvironment::system();
     let opened = Gossip::open(options, worker(1), environment).await.unwrap();
     assert_eq!(opened.members(), []);
     opened.leave().await;
@@ -291,12 +291,12 @@ async fn a_node_starts_although_its_name_leads_nowhere() {
 // from its metadata. Claim: the node's own knowledge of n2 comes before the metadata, also in the event that n2 is down.
 #[tokio::test]
 async fn the_nodes_own_knowledge_of_a_member_comes_first() {
-    let mut knowing = RecordingDelegate::of(MemberRole::Voter, "n1:1");
+    let mut knowing = RecordingDelegate::new(MemberRole::Voter, "n1:1");
     Arc::get_mut(&mut knowing).unwrap().known = [("n2", MemberRole::Voter)].into();
     let node = member("n1", knowing, &[]).await;
     let mut changes = node.changes();
-    let stale = member("n2", RecordingDelegate::of(MemberRole::Learner, "n2:1"), &[&node]).await;
-    let learner = member("n3", RecordingDelegate::of(MemberRole::Learner, "n3:1"), &[&node]).await;
+    let stale = member("n2", RecordingDelegate::new(MemberRole::Learner, "n2:1"), &[&node]).await;
+    let learner = member("n3", RecordingDelegate::new(MemberRole::Learner, "n3:1"), &[&node]).await;
     for name in ["n2", "n3"] {
         knows(&node, name, MemberRole::Learner, MemberState::Alive).await;
     }

@@ -28,7 +28,8 @@ pub(super) async fn follow(
     membership: Membership,
     mut events: Receiver<Event>,
 ) {
-    let mut follower = MembershipWatcher { membership, said: None, joined: vec![], told: None };
+    let mut follower =
+        MembershipWatcher { membership, published: None, joined: vec![], reported: None };
     let mut looks = interval(CHECK_INTERVAL);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -43,7 +44,7 @@ pub(super) async fn follow(
             // Missed events show in the list of members.
             Some(Err(RecvError::Lagged(_))) => {}
             Some(Err(RecvError::Closed)) => return,
-            None => follower.look(&inner),
+            None => follower.exchange_updates(&inner),
         }
     }
 }
@@ -52,23 +53,23 @@ pub(super) async fn follow(
 struct MembershipWatcher {
     membership: Membership,
     /// The metadata that was last published.
-    said: Option<MemberMetadata>,
+    published: Option<MemberMetadata>,
     /// The addresses that were last passed to the membership.
     joined: Vec<String>,
     /// The addresses of nodes that were last reported to the subject.
-    told: Option<BTreeSet<String>>,
+    reported: Option<BTreeSet<String>>,
 }
 
 impl MembershipWatcher {
     /// Publishes news of the subject, and reports news of the members to it.
-    fn look(&mut self, inner: &GossipState) {
+    fn exchange_updates(&mut self, inner: &GossipState) {
         let metadata = inner.delegate.metadata();
-        if self.said.as_ref() != Some(&metadata) {
+        if self.published.as_ref() != Some(&metadata) {
             if let Some(cluster_id) = NonZeroU64::new(metadata.cluster_id) {
                 self.membership.belong_to(cluster_id);
             }
             let fitted = metadata.clone().fitted();
-            if fitted.labels.len() < metadata.labels.len() && self.said.is_none() {
+            if fitted.labels.len() < metadata.labels.len() && self.published.is_none() {
                 let left_out = metadata.labels.len() - fitted.labels.len();
                 tracing::warn!(left_out, "some labels of this node don't fit into gossip");
             }
@@ -82,12 +83,12 @@ impl MembershipWatcher {
         // Only a fresh node has to find other nodes, so only then are the members searched.
         if metadata.kind == MemberRole::Fresh {
             let nodes = inner.members().into_iter().filter_map(address_of_node).collect();
-            if self.told.as_ref() != Some(&nodes) {
+            if self.reported.as_ref() != Some(&nodes) {
                 inner.delegate.on_nodes(nodes.iter().cloned().collect());
-                self.told = Some(nodes);
+                self.reported = Some(nodes);
             }
         }
-        self.said = Some(metadata);
+        self.published = Some(metadata);
     }
 }
 
@@ -101,7 +102,7 @@ impl GossipState {
             }
             Event::Doubted(member) => {
                 if let Some(WorkerMember { name, session, .. }) =
-                    WorkerMember::of(self.seen(member))
+                    WorkerMember::from_member(self.seen(member))
                 {
                     // Ignores errors, because there may be no listener.
                     let _ =
@@ -137,7 +138,7 @@ impl GossipState {
     }
 
     fn publish_worker_event(&self, member: Member) {
-        if let Some(event) = WorkerSessionEvent::of(member) {
+        if let Some(event) = WorkerSessionEvent::from_member(member) {
             // Ignores errors, because there may be no listener.
             let _ = self.worker_events.send(event);
         }

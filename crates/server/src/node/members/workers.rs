@@ -45,7 +45,7 @@ pub enum WorkerSessionEvent {
 
 impl WorkerMember {
     /// The member as a command worker; `None` if it isn't a command worker.
-    pub(super) fn of(member: Member) -> Option<Self> {
+    pub(super) fn from_member(member: Member) -> Option<Self> {
         let metadata = member.metadata.filter(|metadata| metadata.kind == MemberRole::Worker)?;
         Some(Self {
             name: member.name,
@@ -59,8 +59,8 @@ impl WorkerMember {
 impl WorkerSessionEvent {
     /// The event to report when a member is up or down; `None` if it isn't a command worker or is only
     /// suspected.
-    pub(super) fn of(member: Member) -> Option<Self> {
-        let WorkerMember { name, session, state, .. } = WorkerMember::of(member)?;
+    pub(super) fn from_member(member: Member) -> Option<Self> {
+        let WorkerMember { name, session, state, .. } = WorkerMember::from_member(member)?;
         match state {
             MemberState::Alive => Some(Self::Up { name, session }),
             MemberState::Suspect => None,

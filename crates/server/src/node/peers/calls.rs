@@ -36,12 +36,12 @@ const CALL_BYTES_MAX: usize = raft::ENTRY_BYTES_MAX;
 pub(crate) enum Request {
     /// Executes commands.
     Submit(Vec<CommandBatch>),
-    /// [`Request::ClaimOf`] without a caller, a capacity or a rank. Only release 0.7 sends it.
+    /// [`Request::ClaimOfCaller`] without a caller, a capacity or a rank. Only release 0.7 sends it.
     Claim(ForwardedClaim),
     /// From the leader: the outcome of a claim that waited.
-    Settle(ClaimResult),
+    ClaimResult(ClaimResult),
     /// The caller of a waiting claim is gone: the leader removes the claim.
-    Forget(ClaimCancellation),
+    CancelClaim(ClaimCancellation),
     /// Requests the log index that a linearizable read must wait for.
     ReadIndex,
     /// The sender leads in this term and is about to hand the leadership over.
@@ -73,7 +73,7 @@ pub(crate) enum Request {
         wait_ms: u64,
     },
     /// Hands the leadership to this voter.
-    HandOver {
+    TransferLeadership {
         /// The voter's label.
         to: String,
     },
@@ -81,8 +81,8 @@ pub(crate) enum Request {
     RetiredHealth,
     /// The sender's readiness for a later version of the log. The receiver responds with its own.
     Readiness(UpgradeReadiness),
-    /// [`Request::ClaimOf`] without a caller. Only release 0.7 sends it.
-    ClaimWith(ForwardedClaimWithCapacity),
+    /// [`Request::ClaimOfCaller`] without a caller. Only release 0.7 sends it.
+    ClaimWithCapacity(ForwardedClaimWithCapacity),
     /// Requests the workers that currently ask for jobs.
     Pollers,
     /// These workers may be gone: the receiver notes their calls from now on, and ends their waiting heartbeats.
@@ -91,20 +91,20 @@ pub(crate) enum Request {
         workers: Vec<WorkerId>,
     },
     /// Unused. It keeps the numbers of the later variants.
-    RetiredHearingOf,
+    RetiredLiveness,
     /// The sender's disk takes this long to fsync the log. Only sent while that is slow.
     SlowDisk {
         /// The average, ms.
         sync_ms: u64,
     },
     /// The sender is short of memory, or no longer is. Repeated while it is short.
-    MemoryLack(Option<LowMemory>),
+    LowMemory(Option<LowMemory>),
     /// Unused. It keeps the numbers of the later variants.
     RetiredCallers,
     /// Requests the receiver's contact with the other voters.
     Contact,
     /// Requests the state of the receiver's disk, memory and clock.
-    Room,
+    Resources,
     /// Requests the receiver's copy of a payload, because the sender's is damaged.
     Payload(StoredPayload),
     /// Asks whom a closed cluster would lock out, and how far back the receiver knows them.
@@ -116,7 +116,7 @@ pub(crate) enum Request {
     },
     /// Claims jobs for a caller. If the claim has to wait, the response says so at once, so that it doesn't delay the
     /// sender's other requests.
-    ClaimOf(CallerId, ForwardedClaimWithCapacity),
+    ClaimOfCaller(CallerId, ForwardedClaimWithCapacity),
     /// A request to the receiver's store of jobs' output.
     JobLogs(LogRequest),
     /// Asks whether the receiver's DNS resolver is slow or fails.
@@ -124,7 +124,7 @@ pub(crate) enum Request {
     /// Asks whether the cluster can rely on the receiver, and whether it would start again.
     Fitness,
     /// Asks which of these workers have called since [`Request::ListenFor`], and whether the receiver is too busy to be sure.
-    HearingAndLoad {
+    LivenessAndLoad {
         /// The workers.
         workers: Vec<WorkerId>,
     },
@@ -148,19 +148,19 @@ pub(crate) enum Response {
     Submitted(Vec<Result<Vec<Outcome>, AttemptError>>),
     /// The response to a claim: its outcome.
     Claimed(Result<Outcome, AttemptError>),
-    /// There is no job for the claim yet: a [`Request::Settle`] will follow.
+    /// There is no job for the claim yet: a [`Request::ClaimResult`] will follow.
     Waiting,
-    /// The response to [`Request::Settle`].
-    Settled {
+    /// The response to [`Request::ClaimResult`].
+    ClaimResultReceived {
         /// `false` if no caller waits for the claim any more. The granted jobs were not accepted.
         is_wanted: bool,
     },
-    /// The response to [`Request::Forget`]: the claim is removed, or was already gone.
-    Forgotten,
+    /// The response to [`Request::CancelClaim`]: the claim is removed, or was already gone.
+    ClaimCancelled,
     /// The response to [`Request::ReadIndex`]: the log index.
     ReadIndex(Result<u64, AttemptError>),
-    /// The response to [`Request::Resigning`], [`Request::ListenFor`], [`Request::SlowDisk`] and [`Request::MemoryLack`].
-    Noted,
+    /// The response to [`Request::Resigning`], [`Request::ListenFor`], [`Request::SlowDisk`] and [`Request::LowMemory`].
+    Acknowledged,
     /// The response to [`Request::Ping`].
     Pong,
     /// The receiver did nothing: it can't read the request, or its node isn't open yet. As a response to
@@ -177,22 +177,22 @@ pub(crate) enum Response {
     WorkerDown(SessionDownVote),
     /// The response to [`Request::ChangeVoters`].
     VotersChanged(raft::ChangeState),
-    /// The response to [`Request::HandOver`].
-    HandedOver(Result<(), raft::ChangeError>),
+    /// The response to [`Request::TransferLeadership`].
+    LeadershipTransferred(Result<(), raft::ChangeError>),
     /// Unused. It keeps the numbers of the later variants.
     RetiredHealth,
     /// The response to [`Request::Readiness`].
     Readiness(UpgradeReadiness),
     /// The response to [`Request::Pollers`].
     Pollers(Vec<PollingWorker>),
-    /// The response to [`Request::HearingAndLoad`], unless the receiver is busy.
-    Hearing(WorkerLivenessReport),
+    /// The response to [`Request::LivenessAndLoad`], unless the receiver is busy.
+    Liveness(WorkerLivenessReport),
     /// Unused. It keeps the numbers of the later variants.
     RetiredCallers,
     /// The response to [`Request::Contact`].
     Contact(QuorumContact),
-    /// The response to [`Request::Room`].
-    Room(VoterDiskAndClock, VoterDiskAndMemory),
+    /// The response to [`Request::Resources`].
+    Resources(VoterDiskAndClock, VoterDiskAndMemory),
     /// The response to [`Request::Payload`].
     Payload(PayloadFetchResult),
     /// The response to [`Request::CallersSince`].
@@ -210,8 +210,8 @@ pub(crate) enum Response {
     Dns(Option<raft::LookupStatus>),
     /// The response to [`Request::Fitness`].
     Fitness(ServerFitness),
-    /// The response of a busy node to [`Request::HearingAndLoad`].
-    BusyHearing(WorkerLivenessReport),
+    /// The response of a busy node to [`Request::LivenessAndLoad`].
+    BusyLiveness(WorkerLivenessReport),
     /// The response to [`Request::SearchArchive`].
     Archived(ArchivePage<ArchivedJob>),
 }

@@ -39,7 +39,7 @@ impl PeerClient {
     }
 
     /// Sends a request to one peer and waits for the response.
-    pub(crate) async fn ask(
+    pub(crate) async fn send_request(
         &self,
         peer: &Peer,
         request: Bytes,
@@ -54,22 +54,22 @@ impl PeerClient {
 
     /// Sends the same request to several peers at once. Their responses come out in the order in
     /// which they arrive.
-    pub(crate) fn ask_each(
+    pub(crate) fn request_from_each(
         &self,
         peers: Vec<Peer>,
         request: &Bytes,
         timeout: Duration,
     ) -> JoinSet<PeerResponse> {
-        let mut asked = JoinSet::new();
+        let mut requests = JoinSet::new();
         for peer in peers {
             let (this, request) = (self.clone(), request.clone());
             let answered = async move {
-                let response = this.ask(&peer, request, timeout).await;
+                let response = this.send_request(&peer, request, timeout).await;
                 (peer, response)
             };
-            asked.spawn_on(answered, self.lifecycle.runtime());
+            requests.spawn_on(answered, self.lifecycle.runtime());
         }
-        asked
+        requests
     }
 
     /// The other voters.

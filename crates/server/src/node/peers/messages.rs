@@ -140,7 +140,7 @@ pub(crate) enum WorkerLiveness {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct WorkerLivenessReport {
     /// The response for each worker, in the order of the question.
-    pub(crate) heard: Vec<WorkerLiveness>,
+    pub(crate) liveness: Vec<WorkerLiveness>,
     /// The number of workers whose heartbeat waits at the node.
     pub(crate) present: usize,
 }
@@ -213,7 +213,7 @@ pub(crate) struct VoterDiskAndClock {
 impl VoterDiskAndClock {
     /// Whether the voter could take over from a leader with little space and lead for a while: it needs a quarter more
     /// than it needs for adds. `None` if it reports no space, or has only just enough.
-    pub(crate) fn has_room(&self) -> Option<bool> {
+    pub(crate) fn has_disk_headroom(&self) -> Option<bool> {
         let free_bytes = self.free_bytes?;
         if free_bytes < self.wanted_bytes {
             return Some(false);
@@ -277,7 +277,7 @@ pub(crate) struct LowMemory {
     /// The available memory of the node's machine, bytes, if that is what is short.
     pub(crate) available_bytes: Option<u64>,
     /// What follows from it.
-    pub(crate) degree: MemorySeverity,
+    pub(crate) severity: MemorySeverity,
 }
 
 /// How short of memory a node is.

@@ -193,7 +193,7 @@ impl TlsNetState {
             }
             None | Some(rustls::Error::InvalidMessage(_)) => {
                 let socket = self.inner.connect(&address).await?;
-                if self.is_news(&address) {
+                if self.is_first_report(&address) {
                     tracing::info!(
                         address,
                         "a peer doesn't speak TLS: this connection isn't encrypted"
@@ -245,7 +245,7 @@ impl TlsNetState {
     }
 
     fn log_refusal(&self, from: SocketAddr, reason: &str) {
-        if self.is_news(&from.ip().to_string()) {
+        if self.is_first_report(&from.ip().to_string()) {
             tracing::warn!(
                 address = %from,
                 "refused a connection, because {reason}. If it is a server of this cluster, give it the same \
@@ -256,7 +256,7 @@ impl TlsNetState {
     }
 
     /// Returns whether nothing was logged about this address yet.
-    fn is_news(&self, address: &str) -> bool {
+    fn is_first_report(&self, address: &str) -> bool {
         let mut logged = self.logged.lock().expect("no holder of this lock panics");
         logged.len() < LOGGED_MAX && logged.insert(address.to_owned())
     }

@@ -21,7 +21,7 @@ pub struct JobAndWorkerAges {
 }
 
 impl JobAndWorkerAges {
-    pub(in crate::node) fn of(node: &Node) -> Self {
+    pub(in crate::node) fn from_node(node: &Node) -> Self {
         let members = node.gossip.as_ref().map(Gossip::members).unwrap_or_default();
         let is_alive = |member: &Member| {
             member.state == MemberState::Alive && member.kind == Some(MemberRole::Worker)

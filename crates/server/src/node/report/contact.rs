@@ -7,8 +7,8 @@ use crate::node::{
 };
 
 impl QuorumContact {
-    pub(in crate::node) fn of(node: &Node) -> Self {
-        let (raft, quorum) = (Status::of(node).raft, node.shared.replica.quorum());
+    pub(in crate::node) fn from_node(node: &Node) -> Self {
+        let (raft, quorum) = (Status::from_node(node).raft, node.shared.replica.quorum());
         let is_leader = raft.leader.as_ref().is_some_and(|leader| leader.id == raft.me.id);
         // The leader may have lost its quorum and stepped down between the two reads.
         let quorum = quorum.filter(|_| is_leader).unwrap_or_default();

@@ -11,14 +11,14 @@ use crate::node::{
 };
 
 impl ServerFitness {
-    pub(in crate::node) fn of(node: &Node) -> Self {
+    pub(in crate::node) fn from_node(node: &Node) -> Self {
         let of_process = node.process.get().and_then(Weak::upgrade).map_or_else(
             || Self { obstacle: Some("doesn't serve clients".to_owned()), start_error: None },
             |process| process.fitness(),
         );
         let has_lost_log = node.health.replicas().own_stall() == Some(Stage::Keep);
         let lost_log = has_lost_log.then(|| Stage::Keep.symptom().to_owned());
-        let status = Status::of(node);
+        let status = Status::from_node(node);
         Self {
             obstacle: unready(node, &status)
                 .or_else(|| full_disk(node, &status.raft.me.label))
@@ -40,8 +40,8 @@ fn unready(node: &Node, status: &Status) -> Option<String> {
 /// A disk that is short still replicates. It is an obstacle only if the log has no space, or if the cluster would refuse
 /// more than it does now, because it would need this disk for its majority.
 fn full_disk(node: &Node, label: &str) -> Option<String> {
-    let pressure = node.health.disk().room()?.pressure(node.health.footprint(), 0);
+    let pressure = node.health.disk().disk_space()?.pressure(node.health.footprint(), 0);
     let is_obstacle = pressure == Pressure::Full || pressure > node.health.disk_pressure(0);
-    let shortage = DiskShortage::of_own(node, label).filter(|_| is_obstacle)?;
+    let shortage = DiskShortage::from_local_disk(node, label).filter(|_| is_obstacle)?;
     Some(format!("has too little disk space ({shortage})"))
 }

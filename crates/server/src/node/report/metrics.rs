@@ -54,7 +54,7 @@ pub struct Metrics {
 }
 
 impl Metrics {
-    pub(in crate::node) fn of(node: &Node) -> Self {
+    pub(in crate::node) fn from_node(node: &Node) -> Self {
         let in_flight = node.requests.admission().in_flight();
         let replica = &node.shared.replica;
         Self {
@@ -63,7 +63,7 @@ impl Metrics {
             claims_parked: node.waiting_claims.count(),
             reads: in_flight.reads,
             leader_changes: node.leader_changes.counts(),
-            lifelines: replica.lifelines().map(|heard| heard.len()),
+            lifelines: replica.lifelines().map(|peers| peers.len()),
             wall_clock: node.health.wall_clock(),
             disk_free_bytes: node.health.disk().free_bytes(),
             job_logs_bytes: node.logs.stored_and_dropped_bytes(),

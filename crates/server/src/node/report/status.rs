@@ -58,21 +58,26 @@ pub struct ReadinessCheck {
 }
 
 impl Status {
-    pub(in crate::node) fn of(node: &Node) -> Self {
+    pub(in crate::node) fn from_node(node: &Node) -> Self {
         let replica = &node.shared.replica;
         let mut raft = replica.stored_status();
-        let (applied_index, (rev, state_hash, is_whole)) = replica
-            .look_at_index(|machine| (machine.rev(), machine.hash(), machine.whole().is_some()));
+        let (applied_index, (rev, state_hash, is_whole)) =
+            replica.read_machine_with_index(|machine| {
+                (machine.rev(), machine.hash(), machine.loaded_state().is_some())
+            });
         // Raft updates its status a moment after it acts, but the hash must belong to the index that is
         // shown.
         raft.applied_index = applied_index;
         raft.commit_index = raft.commit_index.max(applied_index);
         let mut checks = vec![
-            bootstrapped(&raft, replica.namesake().as_ref(), replica.obstacle()),
-            leader_known(&raft, replica.divergence().outvoted.iter().any(|it| it.id == raft.me.id)),
+            bootstrapped(&raft, replica.peer_with_same_label().as_ref(), replica.obstacle()),
+            leader_known(
+                &raft,
+                replica.divergence().outvoted.iter().any(|peer| peer.id == raft.me.id),
+            ),
             caught_up(&raft, node.routing.has_caught_up(), is_whole),
-            disk(&raft, DiskShortage::of_own(node, &raft.me.label).as_ref()),
-            memory(node.health.memory().lack(), node.health.memory().is_blind()),
+            disk(&raft, DiskShortage::from_local_disk(node, &raft.me.label).as_ref()),
+            memory(node.health.memory().shortage(), node.health.memory().cannot_measure()),
             wall_clock(node.health.wall_clock()),
             progress(node.health.replicas().own_stall()),
         ];
@@ -114,13 +119,13 @@ fn bootstrapped(
         )
     } else {
         let obstacle = obstacle.unwrap_or(Obstacle::NotAdded);
-        format!("not in a cluster yet: {obstacle}. {}", way_out(&raft.me, &obstacle))
+        format!("not in a cluster yet: {obstacle}. {}", remedy_for(&raft.me, &obstacle))
     };
     ReadinessCheck { name: "bootstrapped", is_ok, detail }
 }
 
 /// What to do about an obstacle, as a sentence.
-pub(super) fn way_out(me: &Peer, obstacle: &Obstacle) -> String {
+pub(super) fn remedy_for(me: &Peer, obstacle: &Obstacle) -> String {
     let Peer { label, address, .. } = me;
     let [add, replace] =
         ["add-voter", "replace-voter"].map(|verb| RemedyCommand::on_peer(verb, me));

@@ -90,23 +90,23 @@ impl PriorityLane {
     }
 
     /// The lane of a command.
-    pub(crate) fn of(command: &Command) -> Self {
+    pub(crate) fn from_command(command: &Command) -> Self {
         match command {
-            Command::Within(within) => Self::of(&within.command),
+            Command::Restricted(within) => Self::from_command(&within.command),
             Command::Add(_)
-            | Command::AddWith(_)
+            | Command::AddWithConditions(_)
             | Command::AddUnique(_)
-            | Command::AddTo(_)
+            | Command::AddToExistingQueue(_)
             | Command::AddChildren(_)
-            | Command::Fire(_) => Self::Add,
+            | Command::FireSchedule(_) => Self::Add,
             Command::Claim(_)
-            | Command::ClaimWith(_)
+            | Command::ClaimWithCapacity(_)
             | Command::Cancel(_)
             | Command::Operate(_)
             | Command::OperateIf(..)
             | Command::Signal(_)
-            | Command::SignalWith { .. }
-            | Command::Send(_)
+            | Command::SignalWithDigest { .. }
+            | Command::SendMessage(_)
             | Command::Announce(_)
             | Command::Restart(_)
             | Command::Save(_) => Self::Claim,
@@ -114,25 +114,25 @@ impl PriorityLane {
             Command::Start(_)
             | Command::Heartbeat(_)
             | Command::Complete(_)
-            | Command::CompleteWith(_)
+            | Command::CompleteWithConditions(_)
             | Command::CompleteUnique(_)
             | Command::PauseShare(_)
             | Command::PauseQueue(_)
             | Command::SetLease(_)
-            | Command::CancelLate(_)
+            | Command::CancelByToken(_)
             | Command::Fail(_)
             | Command::Release(_)
-            | Command::ReleaseWith(_)
+            | Command::ReleaseWithDetails(_)
             | Command::SetShortage(_)
             | Command::Wait(_)
-            | Command::WaitWith(_)
+            | Command::WorkflowWait(_)
             | Command::MarkAttempt(..)
             | Command::Proceed(_)
             | Command::WorkerDown(_)
-            | Command::Switch(_)
-            | Command::TakeOver(_)
+            | Command::SwitchVersion(_)
+            | Command::BeginTerm(_)
             | Command::EvictRows(_)
-            | Command::MakeRoom(_) => Self::Holder,
+            | Command::EvictFinishedJobs(_) => Self::Holder,
         }
     }
 }
@@ -367,10 +367,10 @@ mod tests {
     #[test]
     fn a_flood_of_cancels_leaves_capacity_for_heartbeats() {
         let admission = small();
-        let lane_of = |wanted: &str| {
+        let lane_of = |expected: &str| {
             let commands = samples::one_of_each();
-            let found = commands.iter().find(|(name, _)| *name == wanted);
-            PriorityLane::of(&found.expect("there is one of each").1)
+            let found = commands.iter().find(|(name, _)| *name == expected);
+            PriorityLane::from_command(&found.expect("there is one of each").1)
         };
         let _cancels = admission.admit(lane_of("cancel"), 2, 10).unwrap();
         assert!(admission.admit(lane_of("cancel"), 1, 1).is_err());

@@ -40,7 +40,7 @@ impl AddCommandBacklog {
         let batches = if work.steps <= FEW { BATCHES_OF_FEW } else { BATCHES };
         let is_long = self.steps >= batches * BATCH_STEPS || self.bytes >= batches * BATCH_BYTES;
         let now = Instant::now();
-        if is_long && self.is_wary(now) {
+        if is_long && self.was_recently_overloaded(now) {
             self.wary_until = Some(now + WARY);
             return false;
         }
@@ -51,11 +51,11 @@ impl AddCommandBacklog {
 
     /// A batch with this many adds takes no more.
     pub(super) fn adds_max(&self, now: Instant) -> usize {
-        if self.is_wary(now) { ADDS_MAX } else { usize::MAX }
+        if self.was_recently_overloaded(now) { ADDS_MAX } else { usize::MAX }
     }
 
     /// Whether adds have overloaded the cluster lately.
-    pub(super) fn is_wary(&self, now: Instant) -> bool {
+    pub(super) fn was_recently_overloaded(&self, now: Instant) -> bool {
         self.wary_until.is_some_and(|until| now < until)
     }
 

@@ -46,7 +46,7 @@ const LATE_IN_FLIGHT_MAX: usize = 32;
 #[derive(Debug)]
 pub(super) struct Submission {
     /// The commands to execute.
-    pub(crate) work: EncodedCommands,
+    pub(crate) commands: EncodedCommands,
     /// The time when the work was queued.
     pub(crate) arrived: Instant,
     /// After this time the work must not be proposed.
@@ -59,11 +59,14 @@ pub(super) struct Submission {
 impl Submission {
     /// Also returns the receiver of the response.
     pub(super) fn new(
-        work: EncodedCommands,
+        commands: EncodedCommands,
         deadline: Instant,
     ) -> (Self, oneshot::Receiver<AttemptResult>) {
-        let (reply, answer) = oneshot::channel();
-        (Self { work, arrived: Instant::now(), deadline, was_taken: Arc::default(), reply }, answer)
+        let (reply, response) = oneshot::channel();
+        (
+            Self { commands, arrived: Instant::now(), deadline, was_taken: Arc::default(), reply },
+            response,
+        )
     }
 
     /// Sends the response to the caller, which may be gone.
@@ -84,11 +87,11 @@ pub(super) fn with_outcomes(
     batch: Vec<Submission>,
     outcomes: Vec<Outcome>,
 ) -> impl Iterator<Item = (Submission, Vec<Outcome>)> {
-    let expected: usize = batch.iter().map(|submission| submission.work.commands.len()).sum();
+    let expected: usize = batch.iter().map(|submission| submission.commands.commands.len()).sum();
     assert_eq!(outcomes.len(), expected, "an entry answers each of its commands");
     let mut outcomes = outcomes.into_iter();
     batch.into_iter().map(move |submission| {
-        let own = outcomes.by_ref().take(submission.work.commands.len()).collect();
+        let own = outcomes.by_ref().take(submission.commands.commands.len()).collect();
         (submission, own)
     })
 }
@@ -108,7 +111,7 @@ struct SubmissionQueue {
 
 impl SubmissionQueue {
     fn push(&mut self, submission: Submission) {
-        let work = &submission.work;
+        let work = &submission.commands;
         if !work.commands.is_empty() {
             self.last_command_at = Some(submission.arrived);
         }
@@ -145,23 +148,23 @@ impl SubmissionQueue {
         for lane in &mut self.lanes {
             while let Some(next) = lane.front() {
                 let is_dead = next.deadline <= now || next.reply.is_closed();
-                let bytes = next.work.bytes + next.work.copied_bytes;
-                let has_capacity = load.has_capacity(next.work.steps, bytes)
+                let bytes = next.commands.bytes + next.commands.copied_bytes;
+                let has_capacity = load.has_capacity(next.commands.steps, bytes)
                     && adds < adds_max
                     && !(yields && load.bytes + bytes > PIECE_BYTES);
                 if !is_dead && !batch.is_empty() && !has_capacity {
                     return batch;
                 }
                 let Some(next) = lane.pop_front() else { break };
-                if let Some(backlog) = backlog_of(&next.work, &mut self.backlog) {
-                    adds += next.work.steps;
-                    backlog.remove(&next.work);
+                if let Some(backlog) = backlog_of(&next.commands, &mut self.backlog) {
+                    adds += next.commands.steps;
+                    backlog.remove(&next.commands);
                 }
                 if is_dead {
                     next.respond(Err(AttemptError::NotProposed));
                     continue;
                 }
-                load.steps += next.work.steps;
+                load.steps += next.commands.steps;
                 load.bytes += bytes;
                 next.was_taken.store(true, Ordering::Relaxed);
                 batch.push(next);
@@ -213,7 +216,7 @@ impl Pipeline {
         loop {
             let (arrived, now) = (self.arrived.notified(), Instant::now());
             let yields = yields(now);
-            let sent_bytes = in_flight.iter().map(|it| it.bytes).sum::<usize>();
+            let sent_bytes = in_flight.iter().map(|in_flight| in_flight.bytes).sum::<usize>();
             let is_full =
                 in_flight.len() >= in_flight_max || yields && sent_bytes >= 2 * PIECE_BYTES;
             let extra_at = late_at
@@ -240,15 +243,18 @@ impl Pipeline {
                 (
                     waiting.take(now, yields),
                     waiting.is_empty(),
-                    waiting.backlog.as_ref().is_some_and(|it| it.is_wary(now)),
+                    waiting
+                        .backlog
+                        .as_ref()
+                        .is_some_and(|backlog| backlog.was_recently_overloaded(now)),
                 )
             };
             if batch.is_empty() {
                 next_event(&mut in_flight, Some(arrived)).await;
                 continue;
             }
-            let bytes = batch.iter().map(|it| it.work.bytes).sum::<usize>();
-            let steps = batch.iter().map(|it| it.work.steps).sum::<usize>();
+            let bytes = batch.iter().map(|submission| submission.commands.bytes).sum::<usize>();
+            let steps = batch.iter().map(|submission| submission.commands.steps).sum::<usize>();
             let size = u16::try_from((bytes / PIECE_BYTES).max(steps / LATE_STEPS).max(1));
             // In an overload, work must wait here, where lease holders go first. But yielding causes a backlog by itself.
             late_at =
@@ -300,11 +306,11 @@ impl Batcher {
         let must_follow =
             work.ordered_queues != 0 && work.ordered_queues & self.bulk.lock().ordered_queues != 0;
         let pipeline = if work.is_bulk() || must_follow { &self.bulk } else { &self.small };
-        let (submission, answer) = Submission::new(work, deadline);
+        let (submission, reply) = Submission::new(work, deadline);
         let was_taken = Arc::clone(&submission.was_taken);
         pipeline.lock().push(submission);
         pipeline.arrived.notify_one();
-        PendingSubmission { pipeline, deadline, was_taken, answer }
+        PendingSubmission { pipeline, deadline, was_taken, reply }
     }
 
     /// Sends batches with `carry` until the future is dropped, usually `in_flight_max` of each queue at a time. The
@@ -348,13 +354,13 @@ pub(crate) struct PendingSubmission<'a> {
     pipeline: &'a Pipeline,
     deadline: Instant,
     was_taken: Arc<AtomicBool>,
-    answer: oneshot::Receiver<AttemptResult>,
+    reply: oneshot::Receiver<AttemptResult>,
 }
 
 impl PendingSubmission<'_> {
     /// The result of the attempt, at the latest at its deadline.
     pub(crate) async fn outcome(self) -> AttemptResult {
-        if let Ok(Ok(attempt)) = timeout_at(self.deadline, self.answer).await {
+        if let Ok(Ok(attempt)) = timeout_at(self.deadline, self.reply).await {
             return attempt;
         }
         // `take` sets the flag while it holds this lock, and never takes work whose deadline has

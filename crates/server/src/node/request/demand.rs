@@ -19,44 +19,44 @@ const CHILD_BYTES: usize = 400;
 pub(super) fn refused_from(command: &Command) -> Pressure {
     match command {
         Command::Add(_)
-        | Command::AddWith(_)
+        | Command::AddWithConditions(_)
         | Command::AddUnique(_)
-        | Command::AddTo(_)
+        | Command::AddToExistingQueue(_)
         | Command::Announce(_)
-        | Command::Fire(_) => Pressure::NoAdds,
+        | Command::FireSchedule(_) => Pressure::NoAdds,
         Command::Complete(complete) => completion_refused_from(complete),
-        Command::CompleteWith(with) => completion_refused_from(&with.complete),
+        Command::CompleteWithConditions(with) => completion_refused_from(&with.complete),
         Command::CompleteUnique(unique) => completion_refused_from(&unique.with.complete),
-        Command::Claim(_) | Command::ClaimWith(_) => Pressure::NoClaims,
+        Command::Claim(_) | Command::ClaimWithCapacity(_) => Pressure::NoClaims,
         Command::Operate(operation) => action_refused_from(&operation.action),
         Command::OperateIf(operation, _) => action_refused_from(&operation.action),
-        Command::Within(within) => refused_from(&within.command),
+        Command::Restricted(within) => refused_from(&within.command),
         Command::Start(_)
         | Command::Heartbeat(_)
         | Command::Fail(_)
         | Command::Release(_)
-        | Command::ReleaseWith(_)
+        | Command::ReleaseWithDetails(_)
         | Command::SetShortage(_)
         | Command::PauseShare(_)
         | Command::PauseQueue(_)
         | Command::SetLease(_)
         | Command::Cancel(_)
-        | Command::CancelLate(_)
+        | Command::CancelByToken(_)
         | Command::WorkerDown(_)
-        | Command::Switch(_)
-        | Command::TakeOver(_)
+        | Command::SwitchVersion(_)
+        | Command::BeginTerm(_)
         | Command::Save(_)
         | Command::Wait(_)
         | Command::Signal(_)
-        | Command::SignalWith { .. }
-        | Command::WaitWith(_)
-        | Command::Send(_)
+        | Command::SignalWithDigest { .. }
+        | Command::WorkflowWait(_)
+        | Command::SendMessage(_)
         | Command::Restart(_)
         | Command::MarkAttempt(..)
         | Command::Proceed(_)
         | Command::AddChildren(_)
         | Command::EvictRows(_)
-        | Command::MakeRoom(_) => Pressure::Full,
+        | Command::EvictFinishedJobs(_) => Pressure::Full,
     }
 }
 
@@ -66,10 +66,10 @@ pub(super) fn may_save(command: &Command) -> bool {
         command.inner(),
         Command::Save(_)
             | Command::Wait(_)
-            | Command::WaitWith(_)
+            | Command::WorkflowWait(_)
             | Command::Signal(_)
-            | Command::SignalWith { .. }
-            | Command::Send(_)
+            | Command::SignalWithDigest { .. }
+            | Command::SendMessage(_)
             | Command::Restart(_)
             | Command::AddChildren(_)
     )
@@ -79,15 +79,17 @@ pub(super) fn may_save(command: &Command) -> bool {
 pub(super) fn refused_from_with(command: &Command, growth: Growth) -> Pressure {
     let is_short = |value: &str| value.len() <= SHORT_SIGNAL_BYTES;
     match (command.inner(), growth) {
-        (Command::Complete(it), Growth::None) if it.then.is_empty() => Pressure::Full,
+        (Command::Complete(complete), Growth::None) if complete.follow_ups.is_empty() => {
+            Pressure::Full
+        }
         (Command::Complete(_), _) | (_, Growth::None) => refused_from(command),
-        (Command::Restart(it), _) if it.value.len() <= SHORT_BYTES => Pressure::Full,
-        (Command::Signal(it) | Command::SignalWith { signal: it, .. }, _)
-            if is_short(&it.value) =>
+        (Command::Restart(restart), _) if restart.value.len() <= SHORT_BYTES => Pressure::Full,
+        (Command::Signal(signal) | Command::SignalWithDigest { signal, .. }, _)
+            if is_short(&signal.value) =>
         {
             Pressure::NoClaims
         }
-        (Command::Send(it), _) if is_short(&it.value) => Pressure::NoClaims,
+        (Command::SendMessage(message), _) if is_short(&message.value) => Pressure::NoClaims,
         (Command::Restart(_), _) | (_, Growth::AwaitedInput { is_leased: false }) => {
             Pressure::NoWakeUps
         }
@@ -107,7 +109,7 @@ pub(super) fn refused_from_with(command: &Command, growth: Growth) -> Pressure {
 
 fn completion_refused_from(complete: &Complete) -> Pressure {
     let is_long = complete.result.as_ref().is_some_and(|result| result.len() > SHORT_BYTES);
-    if is_long || !complete.then.is_empty() { Pressure::NoResults } else { Pressure::Full }
+    if is_long || !complete.follow_ups.is_empty() { Pressure::NoResults } else { Pressure::Full }
 }
 
 fn action_refused_from(action: &Action) -> Pressure {
@@ -116,11 +118,13 @@ fn action_refused_from(action: &Action) -> Pressure {
     match action {
         Action::SetSchedule(_) | Action::RunSchedule { .. } => Pressure::NoAdds,
         // A token for `add` may create queues through the SQS API.
-        Action::ConfigureQueue(it) if it.only_if == Some(QueuePrecondition::IsNew) => {
+        Action::ConfigureQueue(configure)
+            if configure.only_if == Some(QueuePrecondition::IsNew) =>
+        {
             Pressure::NoAdds
         }
         Action::ChangeJob(one) => of_change(&one.change),
-        Action::OnJobs(on) => match &on.action {
+        Action::Bulk(on) => match &on.action {
             BulkAction::Change(change) => of_change(change),
             BulkAction::Retry | BulkAction::RetryIgnoringDependencies | BulkAction::MoveBack => {
                 Pressure::NoClaims
@@ -150,7 +154,7 @@ fn action_refused_from(action: &Action) -> Pressure {
         | Action::DiscardJobs(_)
         | Action::EraseArchived(_)
         | Action::PauseQueueFor { .. }
-        | Action::BoundDeadLetters(_)
+        | Action::SetDeadLetterLimits(_)
         | Action::SetRetention(_)
         | Action::PauseSchedule { .. }
         | Action::DeleteSchedule(_)
@@ -158,7 +162,7 @@ fn action_refused_from(action: &Action) -> Pressure {
         | Action::RevokeToken(_)
         | Action::CloseCluster { .. }
         | Action::Audit(_)
-        | Action::NoteTokenUse { .. } => Pressure::Full,
+        | Action::RecordTokenUse { .. } => Pressure::Full,
     }
 }
 
@@ -182,11 +186,13 @@ enum ExtraCommandCost<'a> {
 
 fn extra_cost(command: &Command) -> ExtraCommandCost<'_> {
     match command {
-        Command::Fire(fire) => ExtraCommandCost::Schedule(&fire.schedule, fire.times.len()),
-        Command::Fail(fail) if fail.error.as_ref().is_some_and(|it| it.len() > SHORT_BYTES) => {
+        Command::FireSchedule(fire) => ExtraCommandCost::Schedule(&fire.schedule, fire.times.len()),
+        Command::Fail(fail)
+            if fail.error.as_ref().is_some_and(|error| error.len() > SHORT_BYTES) =>
+        {
             ExtraCommandCost::OptionalTexts
         }
-        Command::Heartbeat(beats) if beats.items.iter().any(|it| it.progress.is_some()) => {
+        Command::Heartbeat(beats) if beats.items.iter().any(|item| item.progress.is_some()) => {
             ExtraCommandCost::OptionalTexts
         }
         Command::AddChildren(page) => ExtraCommandCost::Copies(
@@ -194,49 +200,49 @@ fn extra_cost(command: &Command) -> ExtraCommandCost<'_> {
         ),
         Command::Operate(operation) => action_extra_cost(&operation.action),
         Command::OperateIf(operation, _) => action_extra_cost(&operation.action),
-        Command::Within(within) => extra_cost(&within.command),
+        Command::Restricted(within) => extra_cost(&within.command),
         Command::Add(_)
-        | Command::AddWith(_)
+        | Command::AddWithConditions(_)
         | Command::AddUnique(_)
-        | Command::AddTo(_)
+        | Command::AddToExistingQueue(_)
         | Command::Claim(_)
-        | Command::ClaimWith(_)
+        | Command::ClaimWithCapacity(_)
         | Command::Start(_)
         | Command::Heartbeat(_)
         | Command::Complete(_)
-        | Command::CompleteWith(_)
+        | Command::CompleteWithConditions(_)
         | Command::CompleteUnique(_)
         | Command::Fail(_)
         | Command::Release(_)
-        | Command::ReleaseWith(_)
+        | Command::ReleaseWithDetails(_)
         | Command::SetShortage(_)
         | Command::PauseShare(_)
         | Command::PauseQueue(_)
         | Command::SetLease(_)
         | Command::Cancel(_)
-        | Command::CancelLate(_)
+        | Command::CancelByToken(_)
         | Command::WorkerDown(_)
-        | Command::Switch(_)
-        | Command::TakeOver(_)
+        | Command::SwitchVersion(_)
+        | Command::BeginTerm(_)
         | Command::Save(_)
         | Command::Wait(_)
         | Command::Signal(_)
-        | Command::SignalWith { .. }
-        | Command::WaitWith(_)
-        | Command::Send(_)
+        | Command::SignalWithDigest { .. }
+        | Command::WorkflowWait(_)
+        | Command::SendMessage(_)
         | Command::Restart(_)
         | Command::MarkAttempt(..)
         | Command::Proceed(_)
         | Command::Announce(_)
         | Command::EvictRows(_)
-        | Command::MakeRoom(_) => ExtraCommandCost::None,
+        | Command::EvictFinishedJobs(_) => ExtraCommandCost::None,
     }
 }
 
 fn action_extra_cost(action: &Action) -> ExtraCommandCost<'_> {
     match action {
         Action::RunSchedule { schedule, .. } => ExtraCommandCost::Schedule(schedule, 1),
-        Action::OnJobs(on) => match &on.action {
+        Action::Bulk(on) => match &on.action {
             BulkAction::Change(change) => {
                 ExtraCommandCost::Copies(on.jobs.len() * added_bytes(change))
             }
@@ -267,7 +273,7 @@ fn action_extra_cost(action: &Action) -> ExtraCommandCost<'_> {
         | Action::DeleteQueue(_)
         | Action::PauseShare { .. }
         | Action::DrainWorker { .. }
-        | Action::BoundDeadLetters(_)
+        | Action::SetDeadLetterLimits(_)
         | Action::SetRetention(_)
         | Action::SetSchedule(_)
         | Action::PauseSchedule { .. }
@@ -276,7 +282,7 @@ fn action_extra_cost(action: &Action) -> ExtraCommandCost<'_> {
         | Action::RevokeToken(_)
         | Action::CloseCluster { .. }
         | Action::Audit(_)
-        | Action::NoteTokenUse { .. } => ExtraCommandCost::None,
+        | Action::RecordTokenUse { .. } => ExtraCommandCost::None,
     }
 }
 
@@ -305,16 +311,16 @@ pub(super) fn shorten(command: &mut Command) {
             }
         }
         Command::Heartbeat(heartbeat) => {
-            heartbeat.items.iter_mut().for_each(|it| it.progress = None);
+            heartbeat.items.iter_mut().for_each(|item| item.progress = None);
         }
-        Command::Within(within) => shorten(&mut within.command),
+        Command::Restricted(within) => shorten(&mut within.command),
         _ => {}
     }
 }
 
 impl EncodedCommands {
     /// About how much the state and the stored payloads grow by this work at most, bytes.
-    pub(super) fn made_bytes(&self) -> u64 {
+    pub(super) fn max_growth_bytes(&self) -> u64 {
         (self.bytes + self.copied_bytes + JOB_BYTES * (self.steps - self.steps_to_end)) as u64
     }
 
@@ -343,16 +349,16 @@ mod tests {
     fn expected_step(sample: &Command) -> Pressure {
         match sample {
             Command::Add(_)
-            | Command::AddWith(_)
+            | Command::AddWithConditions(_)
             | Command::AddUnique(_)
-            | Command::AddTo(_)
+            | Command::AddToExistingQueue(_)
             | Command::Announce(_)
-            | Command::Fire(_) => Pressure::NoAdds,
+            | Command::FireSchedule(_) => Pressure::NoAdds,
             // These samples have follow-up jobs.
-            Command::Complete(_) | Command::CompleteWith(_) | Command::CompleteUnique(_) => {
-                Pressure::NoResults
-            }
-            Command::Claim(_) | Command::ClaimWith(_) => Pressure::NoClaims,
+            Command::Complete(_)
+            | Command::CompleteWithConditions(_)
+            | Command::CompleteUnique(_) => Pressure::NoResults,
+            Command::Claim(_) | Command::ClaimWithCapacity(_) => Pressure::NoClaims,
             Command::Start(_)
             | Command::Heartbeat(_)
             | Command::SetLease(_)
@@ -360,26 +366,26 @@ mod tests {
             | Command::PauseQueue(_)
             | Command::Fail(_)
             | Command::Release(_)
-            | Command::ReleaseWith(_)
+            | Command::ReleaseWithDetails(_)
             | Command::SetShortage(_)
             | Command::Cancel(_)
-            | Command::CancelLate(_)
+            | Command::CancelByToken(_)
             | Command::WorkerDown(_)
-            | Command::Switch(_)
-            | Command::TakeOver(_)
+            | Command::SwitchVersion(_)
+            | Command::BeginTerm(_)
             | Command::Save(_)
             | Command::Wait(_)
             | Command::Signal(_)
-            | Command::SignalWith { .. }
-            | Command::WaitWith(_)
-            | Command::Send(_)
+            | Command::SignalWithDigest { .. }
+            | Command::WorkflowWait(_)
+            | Command::SendMessage(_)
             | Command::Restart(_)
             | Command::MarkAttempt(..)
             | Command::Proceed(_)
             | Command::AddChildren(_)
             | Command::EvictRows(_)
-            | Command::MakeRoom(_) => Pressure::Full,
-            Command::Within(within) => expected_step(&within.command),
+            | Command::EvictFinishedJobs(_) => Pressure::Full,
+            Command::Restricted(within) => expected_step(&within.command),
             Command::Operate(operation) => expected_step_of_action(&operation.action),
             Command::OperateIf(operation, _) => expected_step_of_action(&operation.action),
         }
@@ -412,7 +418,7 @@ mod tests {
             | Action::DiscardJobs(_)
             | Action::EraseArchived(_)
             | Action::PauseQueueFor { .. }
-            | Action::BoundDeadLetters(_)
+            | Action::SetDeadLetterLimits(_)
             | Action::SetRetention(_)
             | Action::PauseSchedule { .. }
             | Action::DeleteSchedule(_)
@@ -420,8 +426,8 @@ mod tests {
             | Action::RevokeToken(_)
             | Action::CloseCluster { .. }
             | Action::Audit(_)
-            | Action::NoteTokenUse { .. } => Pressure::Full,
-            Action::OnJobs(on) => match on.action {
+            | Action::RecordTokenUse { .. } => Pressure::Full,
+            Action::Bulk(on) => match on.action {
                 BulkAction::Change(_) => Pressure::NoAdds,
                 BulkAction::Retry
                 | BulkAction::RetryIgnoringDependencies
@@ -443,7 +449,7 @@ mod tests {
     }
 
     fn sample(name: &str) -> Command {
-        samples::one_of_each().into_iter().find(|it| it.0 == name).unwrap().1
+        samples::one_of_each().into_iter().find(|entry| entry.0 == name).unwrap().1
     }
 
     #[test]
@@ -456,7 +462,7 @@ mod tests {
             assert!(!work.with_short_texts().has_texts, "{name}");
             if let Command::Operate(Operation { action, .. }) = command {
                 actions.push(action);
-                if let Action::OnJobs(on) = action {
+                if let Action::Bulk(on) = action {
                     bulk_actions.push(&on.action);
                 }
             }
@@ -469,9 +475,9 @@ mod tests {
     #[test]
     fn a_completion_is_always_accepted_without_a_long_result_or_follow_up_jobs() {
         let Command::Complete(complete) = samples::complete("j", 1) else { panic!("it is one") };
-        let of = |(bytes, then)| {
+        let of = |(bytes, follow_ups)| {
             let result = Some(Bytes::from(vec![b'1'; bytes]));
-            refused_from(&Command::Complete(Complete { result, then, ..complete.clone() }))
+            refused_from(&Command::Complete(Complete { result, follow_ups, ..complete.clone() }))
         };
         let completions = [(256, vec![]), (257, vec![]), (0, vec![samples::new_job("k")])];
         assert_eq!(completions.map(of), [Pressure::Full, Pressure::NoResults, Pressure::NoResults]);
@@ -505,14 +511,14 @@ mod tests {
     fn a_bulk_change_counts_once_for_each_job() {
         let tags = [("k".to_owned(), Some("v".repeat(99))), ("gone".to_owned(), None)].into();
         let on = BulkCommand {
-            asked: "".into(),
+            filter_text: "".into(),
             jobs: (1..=50).map(JobNumber).collect(),
             states: Vec::new(),
             action: BulkAction::Change(JobChange { tags, ..JobChange::default() }),
             by: None,
             next: None,
         };
-        let (request_id, action) = (RequestId::parse("r").unwrap(), Action::OnJobs(Box::new(on)));
+        let (request_id, action) = (RequestId::parse("r").unwrap(), Action::Bulk(Box::new(on)));
         let work = EncodedCommands::one(&Command::Operate(Operation { request_id, action }));
         assert_eq!((work.refused_from, work.copied_bytes), (Pressure::NoAdds, 5000));
     }
@@ -521,8 +527,8 @@ mod tests {
     fn an_error_is_cut_between_two_characters() {
         let Command::Complete(complete) = samples::complete("j", 1) else { panic!("it is one") };
         let fail = |error: String| {
-            let holding = complete.holding.clone();
-            Command::Fail(Fail { holding, error: Some(error.into()), retry: Retry::Never })
+            let lease = complete.lease.clone();
+            Command::Fail(Fail { lease, error: Some(error.into()), retry: Retry::Never })
         };
         let work = EncodedCommands::one(&fail("€".repeat(1000)));
         assert!(work.has_texts);

@@ -31,11 +31,11 @@ async fn forward(routing: Arc<Routing>, batch: Vec<Submission>) {
     let submitted = batch
         .iter()
         .map(|submission| CommandBatch {
-            commands: submission.work.commands.to_vec(),
+            commands: submission.commands.commands.to_vec(),
             remaining_ms: whole_ms(remaining(submission)),
         })
         .collect();
-    match routing.ask(&route, &Request::Submit(submitted), timeout).await {
+    match routing.request_from_leader(&route, &Request::Submit(submitted), timeout).await {
         Ok(Response::Submitted(attempts)) if attempts.len() == batch.len() => {
             for (submission, attempt) in batch.into_iter().zip(attempts) {
                 submission.respond(attempt);

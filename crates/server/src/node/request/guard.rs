@@ -13,7 +13,7 @@ use raft::Replica;
 use state::{Command, Growth};
 use tokio::time::Instant;
 
-use super::{demand, wait_allowance::SparedWaits, work::EncodedCommands};
+use super::{demand, wait_allowance::WaitAllowance, work::EncodedCommands};
 use crate::node::{
     common::NotAppliedReason,
     health::{HealthMonitor, Pressure},
@@ -47,7 +47,7 @@ pub(super) struct ResourceGuard {
     coming_bytes: Arc<AtomicU64>,
     /// When work was first refused for lack of disk, since new jobs were last let in.
     short_since: Mutex<Option<Instant>>,
-    spared_waits: SparedWaits,
+    spared_waits: WaitAllowance,
 }
 
 /// Counts work as on its way into the state, until it is dropped.
@@ -69,7 +69,7 @@ impl ResourceGuard {
             health,
             coming_bytes: Arc::default(),
             short_since: Mutex::default(),
-            spared_waits: SparedWaits::new(),
+            spared_waits: WaitAllowance::new(),
         }
     }
 
@@ -92,7 +92,7 @@ impl ResourceGuard {
     }
 
     fn growth_of(&self, command: &Command) -> Growth {
-        self.replica.look(|machine| machine.state().growth_of(command))
+        self.replica.read_machine(|machine| machine.state().growth_of(command))
     }
 
     /// Whether work waits because a disk is short.
@@ -104,7 +104,7 @@ impl ResourceGuard {
     pub(super) fn admit(&self, work: EncodedCommands) -> Result<EncodedCommands, AttemptError> {
         let mut work = self.admit_for_space(work)?;
         if let Some(count) = self.lane_counter(&work) {
-            work.steps += self.replica.look(count);
+            work.steps += self.replica.read_machine(count);
         }
         Ok(work)
     }
@@ -113,7 +113,7 @@ impl ResourceGuard {
     pub(super) fn try_admit_claim(&self, work: EncodedCommands) -> Option<EncodedCommands> {
         let mut work = self.admit_for_space(work).ok()?;
         if let Some(count) = self.lane_counter(&work) {
-            work.steps += self.replica.try_look(count)?;
+            work.steps += self.replica.try_read_machine(count)?;
         }
         Some(work)
     }
@@ -137,7 +137,7 @@ impl ResourceGuard {
         if commands.iter().all(|command| command.job_to_end().is_none()) {
             return Vec::new();
         }
-        self.replica.look(|machine| {
+        self.replica.read_machine(|machine| {
             let count_steps = |job| machine.state().dependency_count(job) / DEPENDENCIES_PER_STEP;
             commands.iter().map(|command| command.job_to_end().map_or(0, count_steps)).collect()
         })
@@ -146,10 +146,10 @@ impl ResourceGuard {
     fn admit_for_space(&self, mut work: EncodedCommands) -> Result<EncodedCommands, AttemptError> {
         self.check_memory(&work)?;
         if !work.schedules.is_empty() {
-            self.replica.look(|machine| work.count_schedules(machine.state()));
+            self.replica.read_machine(|machine| work.count_schedules(machine.state()));
         }
         let coming_bytes = self.coming_bytes.load(Ordering::Relaxed);
-        let mut pressure = self.health.disk_pressure(coming_bytes + work.made_bytes());
+        let mut pressure = self.health.disk_pressure(coming_bytes + work.max_growth_bytes());
         if work.has_saves {
             self.check_saves(&work, pressure)?;
         }
@@ -157,7 +157,7 @@ impl ResourceGuard {
             work = work.with_short_texts();
         }
         if self.refuses(&work, pressure) {
-            pressure = self.health.disk_pressure(work.made_bytes());
+            pressure = self.health.disk_pressure(work.max_growth_bytes());
             return Err(if self.refuses(&work, pressure) {
                 self.refusal()
             } else {
@@ -171,10 +171,11 @@ impl ResourceGuard {
             *self.short_since.lock().expect(UNPOISONED) = None;
         }
         if work.has_texts || work.has_saves || work.refused_from <= Pressure::NoResults {
-            let bytes = work.made_bytes();
-            self.health.memory().note_added(bytes);
+            let bytes = work.max_growth_bytes();
+            self.health.memory().record_added(bytes);
             self.coming_bytes.fetch_add(bytes, Ordering::Relaxed);
-            work.charge = Some(Arc::new(InFlightBytesGuard(Arc::clone(&self.coming_bytes), bytes)));
+            work.in_flight_guard =
+                Some(Arc::new(InFlightBytesGuard(Arc::clone(&self.coming_bytes), bytes)));
         }
         Ok(work)
     }
@@ -192,8 +193,9 @@ impl ResourceGuard {
         for command in work.decoded().filter(demand::may_save) {
             let growth = self.growth_of(&command);
             // A job that holds input stays in its slot. Otherwise suspended jobs could fill the space that their next signals need.
-            let is_spared =
-                || growth == Growth::ReleasingWait { holds_input: false } && self.spares(&command);
+            let is_spared = || {
+                growth == Growth::ReleasingWait { holds_input: false } && self.allows_wait(&command)
+            };
             if pressure >= demand::refused_from_with(&command, growth) && !is_spared() {
                 return Err(if memory >= disk {
                     AttemptError::MemoryFull
@@ -206,20 +208,20 @@ impl ResourceGuard {
     }
 
     /// Counts a wait among the few that are accepted although saves are refused.
-    fn spares(&self, command: &Command) -> bool {
+    fn allows_wait(&self, command: &Command) -> bool {
         let job = match command.inner() {
-            Command::Wait(wait) => &wait.holding.job,
-            Command::WaitWith(it) => &it.wait.holding.job,
+            Command::Wait(wait) => &wait.lease.job,
+            Command::WorkflowWait(wait) => &wait.wait.lease.job,
             _ => return false,
         };
-        let saved = self.replica.look(|machine| machine.state().saved(job));
-        saved.and_then(|it| it.queue).is_some_and(|queue| self.spared_waits.accept(&queue))
+        let saved = self.replica.read_machine(|machine| machine.state().saved(job));
+        saved.and_then(|saved| saved.queue).is_some_and(|queue| self.spared_waits.accept(&queue))
     }
 
     /// Work waits while the leader may still free some space, or hand over to a voter with more space.
     fn refusal(&self) -> AttemptError {
         let since = *self.short_since.lock().expect(UNPOISONED).get_or_insert_with(Instant::now);
-        if since.elapsed() < EVICTION_GRACE || self.health.may_hand_over_for_disk() {
+        if since.elapsed() < EVICTION_GRACE || self.health.may_transfer_for_disk() {
             AttemptError::NotProposed
         } else {
             AttemptError::DiskFull

@@ -35,7 +35,7 @@ pub(crate) struct Proposer {
     routing: Arc<Routing>,
     cluster_clock: Arc<ClusterClock>,
     adds: Arc<Histogram>,
-    answering: Responder,
+    responder: Responder,
 }
 
 impl Proposer {
@@ -44,9 +44,9 @@ impl Proposer {
         routing: Arc<Routing>,
         cluster_clock: Arc<ClusterClock>,
         adds: Arc<Histogram>,
-        answering: Responder,
+        responder: Responder,
     ) -> Self {
-        Self { replica, routing, cluster_clock, adds, answering }
+        Self { replica, routing, cluster_clock, adds, responder }
     }
 
     /// Proposes batches until the future is dropped.
@@ -67,23 +67,23 @@ impl Proposer {
             return;
         };
         let commands: Vec<_> =
-            batch.iter().flat_map(|submission| submission.work.commands.iter()).collect();
+            batch.iter().flat_map(|submission| submission.commands.commands.iter()).collect();
         let entry = codec::encode_entry(stamp, commands.iter().copied());
         let last_deadline = batch.iter().map(|submission| submission.deadline).max();
         let outcomes = tokio::select! {
             biased;
             proposed = self.replica.propose(entry) => proposed,
-            () = self.give_up(&route, last_deadline) => Err(ProposeError::Unknown),
+            () = self.wait_until_outcome_lost(&route, last_deadline) => Err(ProposeError::Unknown),
         };
         match outcomes {
             Ok(outcomes) => {
                 let now = Instant::now();
                 for add in
-                    batch.iter().filter(|submission| submission.work.lane == PriorityLane::Add)
+                    batch.iter().filter(|submission| submission.commands.lane == PriorityLane::Add)
                 {
-                    self.adds.note(now - add.arrived);
+                    self.adds.record(now - add.arrived);
                 }
-                self.answering.respond(batch, outcomes);
+                self.responder.respond(batch, outcomes);
             }
             Err(
                 ProposeError::NotLeader { .. }
@@ -95,7 +95,7 @@ impl Proposer {
     }
 
     /// Returns when an entry in flight can no longer be expected to get its outcome.
-    async fn give_up(&self, route: &Route, last_deadline: Option<Instant>) {
+    async fn wait_until_outcome_lost(&self, route: &Route, last_deadline: Option<Instant>) {
         let term_not_started = async {
             // If this node becomes the leader of the same term again, the entry can still be acknowledged.
             while self.routing.route() == *route {

@@ -93,15 +93,18 @@ impl LinearizableReads {
         match &route {
             Route::Nowhere => None,
             Route::Here { .. } => {
-                let asked = timeout(ROUND_TIMEOUT, self.replica.read_index());
+                let request = timeout(ROUND_TIMEOUT, self.replica.read_index());
                 tokio::select! {
                     biased;
-                    index = asked => index.ok()?.ok(),
+                    index = request => index.ok()?.ok(),
                     () = self.routing.rerouted(&route) => None,
                 }
             }
             Route::There { .. } => {
-                let response = self.routing.ask(&route, &Request::ReadIndex, ROUND_TIMEOUT).await;
+                let response = self
+                    .routing
+                    .request_from_leader(&route, &Request::ReadIndex, ROUND_TIMEOUT)
+                    .await;
                 match response {
                     Ok(Response::ReadIndex(Ok(index))) => Some(index),
                     _ => None,

@@ -41,9 +41,9 @@ pub(crate) struct RequestExecutor {
     cluster_clock: Arc<ClusterClock>,
     admission: Arc<Admission>,
     /// Commands for this node's own log, while this node leads.
-    proposed: Arc<Batcher>,
+    proposal_batcher: Arc<Batcher>,
     /// Commands for the leader, while another node leads.
-    forwarded: Arc<Batcher>,
+    forwarding_batcher: Arc<Batcher>,
     reads: Arc<LinearizableReads>,
     /// How long adds took from their arrival at this node, while it led, to their outcome.
     adds: Arc<Histogram>,
@@ -65,8 +65,8 @@ impl RequestExecutor {
             guard: Arc::new(ResourceGuard::new(shared, Arc::clone(health))),
             cluster_clock: Arc::new(ClusterClock::new(Arc::clone(&shared.clock))),
             admission: Admission::new(limits),
-            proposed: Arc::new(Batcher::shedding()),
-            forwarded: Arc::default(),
+            proposal_batcher: Arc::new(Batcher::shedding()),
+            forwarding_batcher: Arc::default(),
             reads: Arc::new(LinearizableReads::new(shared.replica.clone(), Arc::clone(routing))),
             adds: Arc::new(Histogram::new(ADD_BOUNDS_MS)),
         }
@@ -83,16 +83,18 @@ impl RequestExecutor {
         let (lifecycle, routing) = (&shared.lifecycle, || Arc::clone(&self.routing));
         let cluster_clock = Arc::clone(&self.cluster_clock);
         let (replica, adds) = (shared.replica.clone(), Arc::clone(&self.adds));
-        let answering =
-            Responder { payloads: Arc::clone(payloads), proposed: Arc::clone(&self.proposed) };
+        let answering = Responder {
+            payloads: Arc::clone(payloads),
+            proposal_batcher: Arc::clone(&self.proposal_batcher),
+        };
         let standby =
             StandbyMatcher { replica: replica.clone(), guard: Arc::clone(&self.guard), claims };
         let proposer = Proposer::new(replica, routing(), cluster_clock, adds, answering);
         // The proposer runs on Raft's threads, because a message between two runtimes wakes a thread on
         // each side.
-        let proposing = proposer.run(Arc::clone(&self.proposed), standby);
+        let proposing = proposer.run(Arc::clone(&self.proposal_batcher), standby);
         raft_threads.spawn(lifecycle.until_stopped(proposing));
-        let forwarding = forwarder::run(Arc::clone(&self.forwarded), routing());
+        let forwarding = forwarder::run(Arc::clone(&self.forwarding_batcher), routing());
         lifecycle.spawn_until_stopped(forwarding);
         lifecycle.spawn_until_stopped(Arc::clone(&self.reads).run());
     }
@@ -138,7 +140,7 @@ impl RequestExecutor {
 
         let mut outcomes = Vec::new();
         for piece in pieces {
-            match self.carry_out(piece, deadline).await {
+            match self.execute(piece, deadline).await {
                 Ok(first) if outcomes.is_empty() => outcomes = first,
                 Ok(more) => outcomes.extend(more),
                 Err(reason) if outcomes.is_empty() => return Err(reason),
@@ -153,7 +155,7 @@ impl RequestExecutor {
     /// Sends work to the current leader, again and again, until it has outcomes or the deadline has
     /// passed. An attempt that begins before the deadline has at least [`ATTEMPT_TIMEOUT`]. Repeating a
     /// command is safe, because each command has an identity.
-    pub(crate) async fn carry_out(
+    pub(crate) async fn execute(
         &self,
         work: EncodedCommands,
         deadline: Instant,
@@ -168,14 +170,14 @@ impl RequestExecutor {
             };
             match attempt {
                 Ok(outcomes) => return Ok(outcomes),
-                Err(attempt_error) => retry.note(attempt_error)?,
+                Err(attempt_error) => retry.record(attempt_error)?,
             }
             if Instant::now() >= deadline {
                 break;
             }
             backoff.pause(&self.routing, &route).await;
         }
-        Err(self.give_up_on(&work, retry))
+        Err(self.timeout_error_for(&work, retry))
     }
 
     /// Begins one attempt, on this node or through the leader.
@@ -190,7 +192,7 @@ impl RequestExecutor {
             Route::Here { .. } => self.enqueue_here(work, deadline),
             Route::There { .. } => {
                 self.check_writable()?;
-                Ok(self.forwarded.enqueue(work, deadline))
+                Ok(self.forwarding_batcher.enqueue(work, deadline))
             }
         }
     }
@@ -206,11 +208,11 @@ impl RequestExecutor {
         deadline: Instant,
     ) -> Result<PendingSubmission<'_>, AttemptError> {
         self.check_writable()?;
-        Ok(self.proposed.enqueue(self.guard.admit(work)?, deadline))
+        Ok(self.proposal_batcher.enqueue(self.guard.admit(work)?, deadline))
     }
 
     /// Queues commands that another node forwarded. Fails if this node doesn't lead.
-    pub(crate) fn take_in(
+    pub(crate) fn enqueue_forwarded(
         &self,
         submitted: &CommandBatch,
         remaining: Duration,
@@ -231,7 +233,7 @@ impl RequestExecutor {
         }
         let mut work = self.guard.admit(work)?;
         work.admit(&self.admission)?;
-        Ok(self.proposed.enqueue(work, deadline))
+        Ok(self.proposal_batcher.enqueue(work, deadline))
     }
 
     /// Keeps all commands out of a log that is too old for them. Its replicas may be unable to read them. Also keeps everything,
@@ -252,8 +254,12 @@ impl RequestExecutor {
     }
 
     /// The error for work whose deadline has passed. It may have waited for the replicas to agree, or for space on a disk.
-    pub(crate) fn give_up_on(&self, work: &EncodedCommands, retry: RetryState) -> Unavailable {
-        match self.give_up(retry) {
+    pub(crate) fn timeout_error_for(
+        &self,
+        work: &EncodedCommands,
+        retry: RetryState,
+    ) -> Unavailable {
+        match self.timeout_error(retry) {
             Unavailable::NotApplied(NotAppliedReason::NoLeader)
                 if self.health.replicas().stops_writes() =>
             {
@@ -270,7 +276,7 @@ impl RequestExecutor {
     }
 
     /// The error for a request whose deadline has passed.
-    pub(crate) fn give_up(&self, retry: RetryState) -> Unavailable {
+    pub(crate) fn timeout_error(&self, retry: RetryState) -> Unavailable {
         if retry.may_be_proposed() {
             Unavailable::OutcomeUnknown
         } else if self.lifecycle.phase() > Phase::Running {
@@ -284,7 +290,7 @@ impl RequestExecutor {
 
     /// Refuses all waiting and all later commands.
     pub(crate) fn close(&self) {
-        self.proposed.close();
-        self.forwarded.close();
+        self.proposal_batcher.close();
+        self.forwarding_batcher.close();
     }
 }

@@ -30,7 +30,7 @@ const LOST: &str = "the payload is damaged on every server: give the job a new o
 pub(super) struct Responder {
     pub(super) payloads: Arc<PayloadRepair>,
     /// The commands for this node's own log.
-    pub(super) proposed: Arc<Batcher>,
+    pub(super) proposal_batcher: Arc<Batcher>,
 }
 
 impl Responder {
@@ -74,22 +74,22 @@ impl Responder {
         missing: &[(Rev, FetchError)],
     ) -> Result<(), AttemptError> {
         let Ok(CommandReply::Claimed(jobs)) = &mut outcome.result else { return Ok(()) };
-        let release =
-            |holding, delay_ms| ReleaseWithDetails::undelivered(holding, delay_ms).command();
+        let release = |lease, delay_ms| ReleaseWithDetails::undelivered(lease, delay_ms).command();
         let mut ends = Vec::new();
         // Without these, more jobs would fit into the response, whose payloads weren't read.
         let excess = jobs.split_off(fitting(jobs));
         let mut take = |job: &ClaimedJob, is_excess: bool| {
             let ClaimedJob::Granted(grant) = job else { return is_excess };
             let rev = grant.payload.bytes.stored().map(|payload| payload.rev);
-            let holding = LeaseRef { job: grant.job.clone(), token: grant.token };
-            let reason = missing.iter().find(|(it, _)| Some(*it) == rev).map(|(_, reason)| reason);
+            let lease = LeaseRef { job: grant.job.clone(), token: grant.token };
+            let reason =
+                missing.iter().find(|(other, _)| Some(*other) == rev).map(|(_, reason)| reason);
             ends.push(match reason {
                 None if rev.is_none() && !is_excess => return false,
-                None => release(holding, 0),
-                Some(FetchError::Unknown) => release(holding, UNKNOWN_DELAY_MS),
+                None => release(lease, 0),
+                Some(FetchError::Unknown) => release(lease, UNKNOWN_DELAY_MS),
                 Some(FetchError::Lost) => Command::Fail(Fail {
-                    holding,
+                    lease,
                     error: Some(LOST.into()),
                     retry: Retry::NeverInPlace,
                 }),
@@ -101,7 +101,8 @@ impl Responder {
             take(job, true);
         }
         for work in EncodedCommands::cut(&ends) {
-            let ended = self.proposed.submit(work, Instant::now() + TAKE_BACK_TIMEOUT).await;
+            let ended =
+                self.proposal_batcher.submit(work, Instant::now() + TAKE_BACK_TIMEOUT).await;
             ended.map_err(|_| AttemptError::Unknown)?;
         }
         Ok(())

@@ -31,7 +31,7 @@ impl RetryState {
     }
 
     /// Records a failed attempt. An error ends the request: it was refused, and certainly never proposed.
-    pub(crate) fn note(&mut self, attempt_error: AttemptError) -> Result<(), Unavailable> {
+    pub(crate) fn record(&mut self, attempt_error: AttemptError) -> Result<(), Unavailable> {
         match attempt_error {
             AttemptError::Unknown => self.may_be_proposed = true,
             AttemptError::Overloaded { retry_after_ms } if !self.may_be_proposed => {
@@ -125,19 +125,19 @@ mod tests {
     fn no_refusal_makes_an_unknown_outcome_certain() {
         let refusal = AttemptError::Overloaded { retry_after_ms: 5 };
         let mut retry = RetryState::default();
-        retry.note(AttemptError::NotProposed).unwrap();
+        retry.record(AttemptError::NotProposed).unwrap();
         assert_eq!(
-            retry.note(AttemptError::DiskFull),
+            retry.record(AttemptError::DiskFull),
             Err(Unavailable::NotApplied(NotAppliedReason::DiskFull))
         );
         assert_eq!(
-            retry.note(refusal),
+            retry.record(refusal),
             Err(Unavailable::NotApplied(NotAppliedReason::Overloaded { retry_after_ms: 5 }))
         );
-        retry.note(AttemptError::Unknown).unwrap();
-        retry.note(refusal).unwrap();
-        retry.note(AttemptError::DiskFull).unwrap();
-        retry.note(AttemptError::NotProposed).unwrap();
+        retry.record(AttemptError::Unknown).unwrap();
+        retry.record(refusal).unwrap();
+        retry.record(AttemptError::DiskFull).unwrap();
+        retry.record(AttemptError::NotProposed).unwrap();
         assert!(retry.may_be_proposed());
     }
 }

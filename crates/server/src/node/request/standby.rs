@@ -46,7 +46,7 @@ pub(crate) struct StandbyClaim {
 #[derive(Debug)]
 pub(crate) struct StandbyReceiver {
     was_taken: Arc<AtomicBool>,
-    answer: oneshot::Receiver<AttemptResult>,
+    reply: oneshot::Receiver<AttemptResult>,
 }
 
 impl StandbyClaim {
@@ -55,9 +55,9 @@ impl StandbyClaim {
         jobs_max: u32,
         deadline: Instant,
     ) -> (Self, StandbyReceiver) {
-        let (submission, answer) = Submission::new(work, deadline);
+        let (submission, reply) = Submission::new(work, deadline);
         let was_taken = Arc::clone(&submission.was_taken);
-        (Self { submission, jobs_max }, StandbyReceiver { was_taken, answer })
+        (Self { submission, jobs_max }, StandbyReceiver { was_taken, reply })
     }
 }
 
@@ -65,7 +65,7 @@ impl StandbyReceiver {
     /// Waits for the claim's entry. `None` if the claim was withdrawn instead.
     pub(crate) async fn outcome(self) -> Option<AttemptResult> {
         let lost = || self.was_taken.load(Ordering::Relaxed).then_some(Err(AttemptError::Unknown));
-        self.answer.await.ok().or_else(lost)
+        self.reply.await.ok().or_else(lost)
     }
 }
 
@@ -81,16 +81,18 @@ impl StandbyMatcher {
     /// Appends the claims that the batch's jobs would wake, as far as they fit.
     pub(super) fn with_claims(&self, mut batch: Vec<Submission>) -> Vec<Submission> {
         let mut load = EncodedCommands::tick();
-        for Submission { work, .. } in &batch {
-            load.steps += work.steps;
-            load.bytes += work.bytes + work.copied_bytes;
+        for Submission { commands, .. } in &batch {
+            load.steps += commands.steps;
+            load.bytes += commands.bytes + commands.copied_bytes;
         }
         for (kind, is_private, mut jobs) in self.awaited_in(&batch) {
             while jobs > 0
                 && let Some(claim) = self.claims.take(&kind, is_private)
             {
                 let StandbyClaim { mut submission, jobs_max } = claim;
-                let Some(work) = self.guard.try_admit_claim(submission.work) else { return batch };
+                let Some(work) = self.guard.try_admit_claim(submission.commands) else {
+                    return batch;
+                };
                 if !load.has_capacity(work.steps, work.bytes)
                     || submission.deadline <= Instant::now()
                 {
@@ -99,7 +101,7 @@ impl StandbyMatcher {
                 load.steps += work.steps;
                 load.bytes += work.bytes;
                 jobs = jobs.saturating_sub(jobs_max);
-                submission.work = work;
+                submission.commands = work;
                 submission.was_taken.store(true, Ordering::Relaxed);
                 batch.push(submission);
             }
@@ -111,10 +113,12 @@ impl StandbyMatcher {
     fn awaited_in(&self, batch: &[Submission]) -> Vec<(JobKind, bool, u32)> {
         let (mut kinds, mut positions) = (Vec::<(&JobKind, u32)>::new(), BTreeMap::new());
         // A large entry may take so long that it would use up a short lease.
-        if batch.iter().any(|it| it.work.is_bulk()) {
+        if batch.iter().any(|submission| submission.commands.is_bulk()) {
             return Vec::new();
         }
-        for (kind, jobs) in batch.iter().flat_map(|it| &it.work.commands.due_jobs) {
+        for (kind, jobs) in
+            batch.iter().flat_map(|submission| &submission.commands.commands.due_jobs)
+        {
             let position = *positions.entry(kind).or_insert(kinds.len());
             match kinds.get_mut(position) {
                 Some(earlier) => earlier.1 += jobs,
@@ -126,7 +130,7 @@ impl StandbyMatcher {
             return Vec::new();
         }
         // This is one of Raft's threads, and the other may be applying a long entry.
-        let awaited = self.replica.try_look(|machine| {
+        let awaited = self.replica.try_read_machine(|machine| {
             let state = machine.state();
             // Earlier jobs belong to the claims that they have woken.
             kinds.retain(|((queue, _), _)| {
@@ -144,7 +148,7 @@ impl StandbyMatcher {
 /// Counts a command's jobs that any worker can probably claim at once.
 pub(super) fn count_due_jobs(command: &Command, counts: &mut Vec<(JobKind, u32)>) {
     let Some(NewJobs { jobs, conditions, modes: None }) = command.added() else { return };
-    if jobs.len() > BULK_STEPS || conditions.iter().any(|it| !it.needs.is_empty()) {
+    if jobs.len() > BULK_STEPS || conditions.iter().any(|conditions| !conditions.needs.is_empty()) {
         return;
     }
     for job in jobs {

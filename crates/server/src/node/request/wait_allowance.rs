@@ -11,12 +11,12 @@ const WAITS_MAX: usize = 10_000;
 
 /// The waits that were accepted during this shortage. Each queue leaves headroom for the others.
 #[derive(Debug)]
-pub(super) struct SparedWaits {
+pub(super) struct WaitAllowance {
     limit: Arc<SharedLimit>,
     accepted: Mutex<Vec<Allowance>>,
 }
 
-impl SparedWaits {
+impl WaitAllowance {
     pub(super) fn new() -> Self {
         Self { limit: SharedLimit::new(WAITS_MAX), accepted: Mutex::default() }
     }
@@ -44,7 +44,7 @@ mod tests {
 
     #[test]
     fn one_queue_cannot_use_up_the_waits_of_a_shortage() {
-        let waits = SparedWaits::new();
+        let waits = WaitAllowance::new();
         let accepted = |queue: &str| {
             let queue = QueueName::parse(queue).unwrap();
             (0..2 * WAITS_MAX).filter(|_| waits.accept(&queue)).count()

@@ -66,7 +66,7 @@ pub(crate) struct EncodedCommands {
     /// The schedules whose jobs the commands add, and how often. `copied_bytes` doesn't count them yet.
     pub(super) schedules: Vec<(ScheduleName, usize)>,
     /// Counts this work as on its way into the state, at the leader.
-    pub(super) charge: Option<Arc<InFlightBytesGuard>>,
+    pub(super) in_flight_guard: Option<Arc<InFlightBytesGuard>>,
     /// The permit that counts this work as in progress. It belongs to the work, not to the caller, so that work in a
     /// queue still counts after its caller has gone.
     pub(super) permit: Option<Arc<Permit>>,
@@ -88,7 +88,7 @@ impl EncodedCommands {
             has_saves: false,
             copied_bytes: 0,
             schedules: Vec::new(),
-            charge: None,
+            in_flight_guard: None,
             permit: None,
         }
     }
@@ -155,9 +155,9 @@ impl EncodedCommands {
     }
 
     pub(super) fn decoded(&self) -> impl Iterator<Item = Command> {
-        self.commands
-            .iter()
-            .map(|it| codec::decode_command(it).expect("it was encoded or decoded before"))
+        self.commands.iter().map(|command| {
+            codec::decode_command(command).expect("it was encoded or decoded before")
+        })
     }
 
     /// The claims among the commands.
@@ -183,7 +183,7 @@ impl EncodedCommands {
         self.steps += steps(command);
         self.has_claims |= command.claim().is_some();
         self.ordered_queues |= ordered_queues(command);
-        self.lane = self.lane.max(PriorityLane::of(command));
+        self.lane = self.lane.max(PriorityLane::from_command(command));
         self.refused_from = self.refused_from.min(demand::refused_from(command));
         self.has_texts |= demand::has_texts(command);
         self.has_saves |= demand::may_save(command);
@@ -228,13 +228,16 @@ fn steps(command: &Command) -> usize {
         jobs.iter().map(|job| 1 + job.depends_on.len()).sum::<usize>() + modes.map_or(0, <[_]>::len)
     };
     match command {
-        Command::Add(_) | Command::AddWith(_) | Command::AddUnique(_) | Command::AddTo(_) => {
-            to_add()
-        }
+        Command::Add(_)
+        | Command::AddWithConditions(_)
+        | Command::AddUnique(_)
+        | Command::AddToExistingQueue(_) => to_add(),
         Command::AddChildren(_) => STEPS_TO_SAVE + to_add(),
-        Command::Claim(_) | Command::ClaimWith(_) => command.claim().map_or(1, steps_to_claim),
+        Command::Claim(_) | Command::ClaimWithCapacity(_) => {
+            command.claim().map_or(1, steps_to_claim)
+        }
         Command::Heartbeat(heartbeat) => heartbeat.items.len(),
-        Command::Complete(_) | Command::CompleteWith(_) | Command::CompleteUnique(_) => {
+        Command::Complete(_) | Command::CompleteWithConditions(_) | Command::CompleteUnique(_) => {
             1 + to_add()
         }
         Command::Operate(operation) => steps_of_action(&operation.action),
@@ -243,24 +246,24 @@ fn steps(command: &Command) -> usize {
         | Command::MarkAttempt(_, AttemptMark::Unsaved(_))
         | Command::Fail(_)
         | Command::Release(_)
-        | Command::ReleaseWith(_)
+        | Command::ReleaseWithDetails(_)
         | Command::SetShortage(_)
         | Command::PauseShare(_)
         | Command::PauseQueue(_)
         | Command::SetLease(_)
         | Command::Cancel(_)
-        | Command::CancelLate(_)
+        | Command::CancelByToken(_)
         | Command::Announce(_)
         | Command::EvictRows(_)
         | Command::WorkerDown(_)
-        | Command::Switch(_)
-        | Command::TakeOver(_) => 1,
+        | Command::SwitchVersion(_)
+        | Command::BeginTerm(_) => 1,
         Command::Save(_)
         | Command::Wait(_)
         | Command::Signal(_)
-        | Command::SignalWith { .. }
-        | Command::WaitWith(_)
-        | Command::Send(_) => STEPS_TO_SAVE,
+        | Command::SignalWithDigest { .. }
+        | Command::WorkflowWait(_)
+        | Command::SendMessage(_) => STEPS_TO_SAVE,
         Command::Restart(_) => STEPS_TO_FORGET,
         Command::MarkAttempt(_, AttemptMark::Forget(names)) => STEPS_TO_SAVE + names.len() / 10,
         Command::Proceed(proceed) => {
@@ -268,10 +271,12 @@ fn steps(command: &Command) -> usize {
             // Each changed name is compared with all saved ones.
             changed.map_or(STEPS_TO_SAVE, |count| STEPS_TO_FORGET + count * STEPS_TO_SAVE)
         }
-        Command::Within(within) if visits_all_parents(&within.command) => BATCH_STEPS,
-        Command::Within(within) => steps(&within.command),
-        Command::Fire(fire) => fire.times.len().max(1),
-        Command::MakeRoom(room) => usize::try_from(room.most).unwrap_or(usize::MAX),
+        Command::Restricted(within) if visits_all_parents(&within.command) => BATCH_STEPS,
+        Command::Restricted(within) => steps(&within.command),
+        Command::FireSchedule(fire) => fire.times.len().max(1),
+        Command::EvictFinishedJobs(eviction) => {
+            usize::try_from(eviction.max_jobs).unwrap_or(usize::MAX)
+        }
     }
 }
 
@@ -291,7 +296,7 @@ fn steps_of_action(action: &Action) -> usize {
         | Action::DiscardJobs(DiscardJobs { limit, .. }) => {
             usize::try_from(*limit).unwrap_or(usize::MAX)
         }
-        Action::OnJobs(on) => on.jobs.len().max(1),
+        Action::Bulk(on) => on.jobs.len().max(1),
         Action::EraseArchived(erase) => erase.jobs.len().max(1),
         Action::ConfigureQueue(configure) | Action::ConfigureQueueWithPeriod(configure, _)
             if configure.shares.max_leased != Patch::Keep =>
@@ -338,7 +343,7 @@ mod tests {
             || NewJob { depends_on: vec![samples::id("other"); 999], ..samples::new_job("j") };
         let add = Command::Add(Add { jobs: vec![waiting()] });
         let Command::Complete(complete) = samples::complete("j", 1) else { panic!("it is one") };
-        let complete = Command::Complete(Complete { then: vec![waiting()], ..complete });
+        let complete = Command::Complete(Complete { follow_ups: vec![waiting()], ..complete });
         let pieces = EncodedCommands::cut(&[add.clone(), add, complete]);
         assert_eq!(pieces.iter().map(|piece| piece.steps).collect::<Vec<_>>(), [2000, 1001]);
 
@@ -355,7 +360,7 @@ mod tests {
         let pieces = EncodedCommands::cut_with(&commands, &[999, 999, 9]);
         let [full, last] = &pieces[..] else { panic!("only two fit in one batch") };
         assert_eq!((full.steps, full.clone().with_short_texts().steps), (2000, 2000));
-        assert_eq!(last.made_bytes(), EncodedCommands::one(&commands[0]).made_bytes());
+        assert_eq!(last.max_growth_bytes(), EncodedCommands::one(&commands[0]).max_growth_bytes());
     }
 
     #[test]

@@ -71,30 +71,30 @@ impl LeaderChangeTracker {
     /// The reason why this term has its leader, if this node knows it. The leader itself knows best why it stood
     /// for election before its timer expired.
     pub(crate) fn cause_of(&self, term: u64) -> Option<LeaderChangeCause> {
-        self.stood_because(term).or_else(|| self.lock().cause_of(term))
+        self.early_election_reason(term).or_else(|| self.lock().cause_of(term))
     }
 
     /// Notes that the leader of `term` is about to hand over.
-    pub(crate) fn note_resignation(&self, term: u64) {
+    pub(crate) fn record_resignation(&self, term: u64) {
         let now_ms = self.clock.monotonic_ms();
         self.lock().resign(term, now_ms);
     }
 
     /// Notes that this node failed to hand over, and still leads in the same term.
     pub(crate) fn withdraw_resignation(&self, term: u64) {
-        self.lock().lead_on(term);
+        self.lock().cancel_transfer(term);
     }
 
     /// Notes the leader in a status of Raft.
-    pub(super) fn note(self: &Arc<Self>, status: &raft::Status) {
+    pub(super) fn record(self: &Arc<Self>, status: &raft::Status) {
         let now_ms = self.clock.monotonic_ms();
         let Some(leader) = &status.leader else {
-            self.lock().miss(now_ms);
+            self.lock().record_no_leader(now_ms);
             return;
         };
         let mut history = self.lock();
         let before = history.before(status.term, leader).map(|peer| peer.id);
-        let silent = before.and_then(|id| self.replica.last_heard_of(id));
+        let silent = before.and_then(|id| self.replica.last_contact_with(id));
         let seen = ObservedLeader {
             term: status.term,
             leader,
@@ -102,7 +102,7 @@ impl LeaderChangeTracker {
             now_ms,
             wall_ms: self.clock.wall_ms(),
         };
-        let before = history.see(&seen);
+        let before = history.record_leader(&seen);
         drop(history);
         self.report();
         if let Some(before) = before {
@@ -132,7 +132,7 @@ impl LeaderChangeTracker {
 
     /// The cause according to the leader of this term, which may be this node.
     async fn cause_from_leader(&self, term: u64) -> Option<LeaderChangeCause> {
-        if let Some(cause) = self.stood_because(term) {
+        if let Some(cause) = self.early_election_reason(term) {
             return Some(cause);
         }
         let me = self.replica.status().borrow().me.id;
@@ -140,7 +140,8 @@ impl LeaderChangeTracker {
             let status = self.replica.status().borrow().clone();
             let leader = status.leader.filter(|leader| status.term == term && leader.id != me)?;
             let request = Request::Cause { term }.encode();
-            if let Ok(Response::Cause(cause)) = self.peers.ask(&leader, request, ASK_TIMEOUT).await
+            if let Ok(Response::Cause(cause)) =
+                self.peers.send_request(&leader, request, ASK_TIMEOUT).await
             {
                 return cause;
             }
@@ -150,7 +151,7 @@ impl LeaderChangeTracker {
     }
 
     /// The reason why this replica stood for election in this term before its timer expired, if it did.
-    fn stood_because(&self, term: u64) -> Option<LeaderChangeCause> {
+    fn early_election_reason(&self, term: u64) -> Option<LeaderChangeCause> {
         let early_election = self.replica.status().borrow().early_election?;
         (early_election.term == term).then(|| early_election.suspicion.into())
     }
@@ -160,7 +161,7 @@ impl LeaderChangeTracker {
             return false;
         }
         let asked_at = Instant::now();
-        let response = self.peers.ask(peer, Request::Ping.encode(), PING_TIMEOUT).await;
+        let response = self.peers.send_request(peer, Request::Ping.encode(), PING_TIMEOUT).await;
         response == Err(NoResponse::Unreachable) && asked_at.elapsed() < REFUSED_WITHIN
     }
 

@@ -58,7 +58,7 @@ pub(super) struct ObservedLeader<'a> {
 
 impl LeaderHistory {
     /// Notes that there is no leader now.
-    pub(super) fn miss(&mut self, now_ms: u64) {
+    pub(super) fn record_no_leader(&mut self, now_ms: u64) {
         self.missing_since_ms.get_or_insert(now_ms);
     }
 
@@ -68,7 +68,7 @@ impl LeaderHistory {
     }
 
     /// Notes that the leader of `term` has failed to hand over, and still leads.
-    pub(super) fn lead_on(&mut self, term: u64) {
+    pub(super) fn cancel_transfer(&mut self, term: u64) {
         self.resigned = self.resigned.filter(|(resigned, _)| *resigned != term);
     }
 
@@ -79,7 +79,7 @@ impl LeaderHistory {
     }
 
     /// Notes the current leader. Returns the former leader if the change still needs a cause.
-    pub(super) fn see(&mut self, seen: &ObservedLeader<'_>) -> Option<Peer> {
+    pub(super) fn record_leader(&mut self, seen: &ObservedLeader<'_>) -> Option<Peer> {
         let ObservedLeader { term, leader, silent_ms, now_ms, wall_ms } = *seen;
         let missing_since_ms = self.missing_since_ms.take();
         if self.last.is_some() && self.before(term, leader).is_none() {
@@ -173,7 +173,7 @@ mod tests {
 
     fn see(history: &mut LeaderHistory, term: u64, id: u64, now_ms: u64) -> Option<Peer> {
         let leader = peer(id);
-        history.see(&ObservedLeader {
+        history.record_leader(&ObservedLeader {
             term,
             leader: &leader,
             silent_ms: None,
@@ -185,7 +185,7 @@ mod tests {
     #[test]
     fn the_first_leader_seen_is_a_start() {
         let mut history = LeaderHistory::default();
-        history.miss(100);
+        history.record_no_leader(100);
         assert_eq!(see(&mut history, 1, 1, 140), None);
         let expected = LeaderChange {
             term: 1,
@@ -215,9 +215,9 @@ mod tests {
         let counts = [("crash", 1), ("start", 1), ("transfer", 1)];
         assert_eq!(history.counts(), counts.into_iter().collect());
         let settled = history.take_settled();
-        let told: Vec<_> = settled.iter().map(|change| (change.term, change.cause)).collect();
+        let reported: Vec<_> = settled.iter().map(|change| (change.term, change.cause)).collect();
         assert_eq!(
-            told,
+            reported,
             [
                 (1, LeaderChangeCause::Start),
                 (2, LeaderChangeCause::Transfer),
@@ -245,7 +245,7 @@ mod tests {
         let mut history = LeaderHistory::default();
         see(&mut history, 1, 1, 0);
         let before = history.changes();
-        history.miss(10);
+        history.record_no_leader(10);
         assert_eq!(see(&mut history, 1, 1, 30), None);
         assert_eq!(history.changes(), before);
     }
@@ -254,7 +254,7 @@ mod tests {
     fn a_gap_begins_when_the_leader_before_was_last_heard() {
         let mut history = LeaderHistory::default();
         see(&mut history, 1, 1, 0);
-        history.miss(1_000);
+        history.record_no_leader(1_000);
         let leader = peer(2);
         let seen = ObservedLeader {
             term: 2,
@@ -263,7 +263,7 @@ mod tests {
             now_ms: 1_010,
             wall_ms: 0,
         };
-        history.see(&seen);
+        history.record_leader(&seen);
         assert_eq!(history.changes()[0].gap_ms, 150, "its detection is part of it");
     }
 

@@ -172,7 +172,7 @@ impl Routing {
     }
 
     /// Asks the leader, as long as it is the leader.
-    pub(crate) async fn ask(
+    pub(crate) async fn request_from_leader(
         &self,
         route: &Route,
         request: &Request,
@@ -181,7 +181,7 @@ impl Routing {
         let Route::There { leader, .. } = route else { return Err(AttemptError::NotProposed) };
         let response = tokio::select! {
             biased;
-            response = self.peers.ask(leader, request.encode(), timeout) => response,
+            response = self.peers.send_request(leader, request.encode(), timeout) => response,
             () = self.rerouted(route) => Err(NoResponse::Lost),
         };
         response.map_err(|missing| match missing {
@@ -201,7 +201,7 @@ impl Routing {
         loop {
             // Copies the status: if this task held it while waiting for something else, it could wait for itself.
             let status = statuses.borrow_and_update().clone();
-            seen.note(&status);
+            seen.record(&status);
             let is_new = self.view.send_if_modified(|view| {
                 let is_new = !view.is_same_rule(&status);
                 if is_new {
@@ -268,8 +268,9 @@ impl Routing {
     /// Applies everything that the leader knew as committed, once. Until then a restarted replica isn't ready.
     async fn catch_up(self: Arc<Self>, route: Route) {
         while !self.has_caught_up() && self.route() == route {
-            let asked = self.ask(&route, &Request::ReadIndex, CATCH_UP_TIMEOUT).await;
-            if let Ok(Response::ReadIndex(Ok(index))) = asked {
+            let response =
+                self.request_from_leader(&route, &Request::ReadIndex, CATCH_UP_TIMEOUT).await;
+            if let Ok(Response::ReadIndex(Ok(index))) = response {
                 let applied = timeout(CATCH_UP_TIMEOUT, self.replica.wait_applied(index)).await;
                 if matches!(applied, Ok(Ok(()))) {
                     self.has_caught_up.send_replace(true);

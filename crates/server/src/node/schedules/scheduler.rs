@@ -75,11 +75,13 @@ impl Scheduler {
     /// Corrects the next runs that a wrong clock has set too late, in some schedules from this position on. Returns the
     /// position at which to continue.
     async fn review(&self, position: usize) -> usize {
-        let next_runs: Vec<_> = self.replica.look(|machine| {
+        let next_runs: Vec<_> = self.replica.read_machine(|machine| {
             let schedules = machine.state().schedules().skip(position).take(REVIEWED_MAX);
             let next_run = |schedule: &Schedule| schedule.next.filter(|_| !schedule.is_paused);
             schedules
-                .map(|schedule| (schedule.name.clone(), schedule.times.clone(), next_run(schedule)))
+                .map(|schedule| {
+                    (schedule.name.clone(), schedule.recurrence.clone(), next_run(schedule))
+                })
                 .collect()
         });
         let next_position =
@@ -89,7 +91,8 @@ impl Scheduler {
         let corrections = next_runs
             .into_iter()
             .filter_map(|(name, times, next_run)| correction(name, &times, next_run?, now));
-        let commands: Vec<_> = corrections.map(|fire| Command::Fire(Box::new(fire))).collect();
+        let commands: Vec<_> =
+            corrections.map(|fire| Command::FireSchedule(Box::new(fire))).collect();
         if !commands.is_empty() {
             tracing::warn!(
                 schedules = commands.len(),
@@ -103,7 +106,8 @@ impl Scheduler {
 
     /// The time until the next schedule is due.
     fn until_next(&self, now: WallMs) -> Duration {
-        let next = self.replica.look(|machine| machine.state().next_schedule().map(|next| next.0));
+        let next =
+            self.replica.read_machine(|machine| machine.state().next_schedule().map(|next| next.0));
         let left = next.map(|next| next.0.saturating_sub(now.0));
         // A schedule that is already due was refused, or was beyond the limit of one check. It is tried
         // again soon.
@@ -117,7 +121,7 @@ impl Scheduler {
             refused.clone()
         };
         let limit = DUE_MAX + refused.len();
-        let due = self.replica.look(|machine| machine.state().due_schedules(now, limit));
+        let due = self.replica.read_machine(|machine| machine.state().due_schedules(now, limit));
         let fires = due.iter().filter(|schedule| !refused.contains_key(&schedule.name)).filter_map(
             |schedule| {
                 let fire = fire_of(schedule, now);
@@ -133,7 +137,7 @@ impl Scheduler {
             return;
         }
         let commands: Vec<Command> =
-            fires.iter().cloned().map(|fire| Command::Fire(Box::new(fire))).collect();
+            fires.iter().cloned().map(|fire| Command::FireSchedule(Box::new(fire))).collect();
         let deadline = Instant::now() + COMMIT_TIMEOUT;
         let Ok(outcomes) = self.requests.submit(&commands, deadline).await else { return };
         for (fire, outcome) in fires.into_iter().zip(outcomes) {
@@ -163,7 +167,7 @@ fn correction(
         return None;
     }
 
-    let calendar = Calendar::of(times).ok()?;
+    let calendar = Calendar::from_times(times).ok()?;
     let is_skipping = calendar.next_after(soon)? < next_run;
     is_skipping.then(|| FireSchedule {
         schedule,
@@ -201,7 +205,7 @@ fn within_one_entry<'due>(
 /// The command for a schedule that is due; `None` if its times can't be computed.
 fn fire_of(schedule: &Schedule, now: WallMs) -> Option<FireSchedule> {
     let from = schedule.next?;
-    let calendar = match Calendar::of(&schedule.times) {
+    let calendar = match Calendar::from_times(&schedule.recurrence) {
         Ok(calendar) => calendar,
         Err(fault) => {
             // The node that accepted the schedule knew the time zone, but this node doesn't.
@@ -244,7 +248,7 @@ mod tests {
     fn schedule(missed: MissedRunPolicy) -> Schedule {
         Schedule {
             name: ScheduleName::parse("s").unwrap(),
-            times: Recurrence::Every(10_000),
+            recurrence: Recurrence::Every(10_000),
             job: NewJob::plain(JobId::parse("s").unwrap()),
             conditions: Conditions::default(),
             missed,
@@ -297,8 +301,10 @@ mod tests {
             (vec![130_000], 3, 140_000),
             "that one is on time"
         );
-        let seldom =
-            Schedule { times: Recurrence::Every(3_600_000), ..schedule(MissedRunPolicy::None) };
+        let seldom = Schedule {
+            recurrence: Recurrence::Every(3_600_000),
+            ..schedule(MissedRunPolicy::None)
+        };
         let fire = fire_of(&seldom, WallMs(1_000_000)).unwrap();
         assert_eq!((fire.times.len(), fire.missed), (0, 1), "a quarter of an hour late");
     }

@@ -41,8 +41,8 @@ impl SignedClient {
         let created = as_operator(site, "POST", "/tokens", &token).await;
         let bearer = format!("Bearer {}", created["secret"].as_str().unwrap());
         let key = site.send("GET", "/aws-key", &[("Authorization", &bearer)], b"").await.json();
-        let [id, secret] =
-            ["access_key_id", "secret_access_key"].map(|it| key[it].as_str().unwrap().to_owned());
+        let [id, secret] = ["access_key_id", "secret_access_key"]
+            .map(|secret_access_key| key[secret_access_key].as_str().unwrap().to_owned());
         Self {
             id,
             secret,
@@ -105,24 +105,24 @@ async fn only_an_unchanged_request_of_a_living_token_passes() {
         ("POST / ", "POST /?a "),
     ] {
         assert_eq!(
-            program.denied(&site, |it| it.replace(from, to)).await,
+            program.denied(&site, |program| program.replace(from, to)).await,
             "SignatureDoesNotMatch",
             "{from}"
         );
     }
     for other in ["AKIAIOSFODNN7EXAMPLE", "QAAAAAAAAAAAAAAAAAAA"] {
         assert_eq!(
-            program.denied(&site, |it| it.replace(&program.id, other)).await,
+            program.denied(&site, |text| text.replace(&program.id, other)).await,
             "InvalidClientTokenId"
         );
     }
     for ahead in [-16, 16] {
         program.ahead = ahead;
-        assert_eq!(program.denied(&site, |it| it).await, "SignatureDoesNotMatch");
+        assert_eq!(program.denied(&site, |program| program).await, "SignatureDoesNotMatch");
     }
     program.ahead = 0;
     let request = program.request("ListQueues", "");
-    let headers: Vec<_> = request.lines().filter(|it| it.starts_with(['X', 'A'])).collect();
+    let headers: Vec<_> = request.lines().filter(|line| line.starts_with(['X', 'A'])).collect();
     let in_clear = site.send_in_clear("POST /", &headers.join("\r\n")).await;
     assert!(in_clear.json()["message"].as_str().unwrap().contains("https://"), "{in_clear:?}");
     assert_eq!(as_operator(&site, "GET", "/work/count", &Value::Null).await["count"], 0);
@@ -147,7 +147,7 @@ async fn only_an_unchanged_request_of_a_living_token_passes() {
     as_operator(&site, "DELETE", "/tokens/shop", &Value::Null).await;
     stream.write_all(b"{}").await.unwrap();
     assert_eq!(code(&read_reply(stream).await.unwrap(), 403), "InvalidClientTokenId");
-    assert_eq!(program.denied(&site, |it| it).await, "InvalidClientTokenId");
+    assert_eq!(program.denied(&site, |program| program).await, "InvalidClientTokenId");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -175,7 +175,7 @@ async fn each_scope_allows_exactly_its_actions() {
                 let is_denied = site.raw(request.as_bytes()).await.unwrap().status == 403;
                 assert_eq!(
                     is_denied,
-                    !allowed.split(' ').any(|it| it == scope),
+                    !allowed.split(' ').any(|part| part == scope),
                     "{action} for {scope}"
                 );
             }
@@ -211,8 +211,8 @@ async fn play(side: &mut Tenant, own: &str, handles: &[(String, Value)], seed: u
         format!("{owner}-{}", ["1", "2", "3.fifo"][rng.random_range(0..3)])
     };
     let (queue, target) = (name(), name());
-    let (word, place) = (["x", "y", "z"][rng.random_range(0..3)], rng.random_range(0..1000));
-    let pick = |all: &[(String, Value)]| all.get(place % all.len().max(1)).cloned();
+    let (word, position) = (["x", "y", "z"][rng.random_range(0..3)], rng.random_range(0..1000));
+    let pick = |all: &[(String, Value)]| all.get(position % all.len().max(1)).cloned();
     let (held_in, held) =
         pick(&side.received).unwrap_or((queue.clone(), json!({"ReceiptHandle": "none"})));
     let (action, queue, fields) = match rng.random_range(0..24) {
@@ -224,7 +224,7 @@ async fn play(side: &mut Tenant, own: &str, handles: &[(String, Value)], seed: u
         3..9 => (
             "SendMessage",
             &*queue,
-            json!({"MessageBody": seed.to_string(), "MessageGroupId": word, "MessageDeduplicationId": queue.contains(".fifo").then_some(place % 9)}),
+            json!({"MessageBody": seed.to_string(), "MessageGroupId": word, "MessageDeduplicationId": queue.contains(".fifo").then_some(position % 9)}),
         ),
         9..13 => (
             "ReceiveMessage",
@@ -243,9 +243,9 @@ async fn play(side: &mut Tenant, own: &str, handles: &[(String, Value)], seed: u
             &*queue,
             json!({"AttributeNames": ["ApproximateNumberOfMessages", "RedrivePolicy"]}),
         ),
-        19 => (["ListQueues", "ListDeadLetterSourceQueues"][place % 2], &*queue, json!({})),
+        19 => (["ListQueues", "ListDeadLetterSourceQueues"][position % 2], &*queue, json!({})),
         20 => (
-            ["PurgeQueue", "DeleteQueue", "TagQueue", "ListQueueTags"][place % 4],
+            ["PurgeQueue", "DeleteQueue", "TagQueue", "ListQueueTags"][position % 4],
             &*queue,
             json!({"Tags": {word: own}}),
         ),
@@ -258,7 +258,7 @@ async fn play(side: &mut Tenant, own: &str, handles: &[(String, Value)], seed: u
                 let forged = base64.encode(
                     String::from_utf8(text).unwrap().replacen(&theirs, &queue, 1).as_bytes(),
                 );
-                let action = ["DeleteMessage", "ChangeMessageVisibility"][place % 2];
+                let action = ["DeleteMessage", "ChangeMessageVisibility"][position % 2];
                 side.program
                     .call(action, &queue, json!({"ReceiptHandle": forged, "VisibilityTimeout": 0}))
                     .await;
@@ -301,7 +301,7 @@ async fn each_side_gets_the_answers_that_it_gets_alone() {
         let response = play(&mut both[own], name, &handles, seed).await;
         assert_eq!(response, play(&mut alone[own], name, &[], seed).await, "seed {seed}");
         errors.extend(
-            response["__type"].as_str().map(|it| it["com.amazonaws.sqs#".len()..].to_owned()),
+            response["__type"].as_str().map(|text| text["com.amazonaws.sqs#".len()..].to_owned()),
         );
     }
     assert!(both.iter().all(|side| side.received.len() > 20));

@@ -318,7 +318,7 @@ async fn a_group_keeps_its_order_in_its_own_queue_and_a_dead_letter_frees_it() {
     assert_eq!(sqs.bodies("other.fifo").await, ["x"]);
 
     let heads = sqs.receive(FIFO, json!({})).await;
-    assert_eq!(heads.iter().map(|it| &it["Body"]).collect::<Vec<_>>(), ["a1", "b1"]);
+    assert_eq!(heads.iter().map(|head| &head["Body"]).collect::<Vec<_>>(), ["a1", "b1"]);
     assert_eq!(heads[0]["Attributes"]["MessageGroupId"], "a&!");
     assert!(sqs.bodies(FIFO).await.is_empty());
     sqs.ok("DeleteMessage", FIFO, handle(&heads[0])).await;

@@ -35,9 +35,9 @@ async fn attributes_come_back_as_they_were_set_and_an_empty_text_removes_one() {
     });
     sqs.create("q", set.clone()).await;
     sqs.create("q", set.clone()).await;
-    let shown = sqs.attributes("q").await;
+    let response = sqs.attributes("q").await;
     for (name, value) in set.as_object().unwrap() {
-        assert_eq!(&shown[name], value, "{name}");
+        assert_eq!(&response[name], value, "{name}");
     }
     let other = json!({"QueueName": "q", "Attributes": {"DelaySeconds": "1"}});
     assert_eq!(sqs.refused("CreateQueue", "", other).await, "QueueAlreadyExists");
@@ -54,8 +54,11 @@ async fn attributes_come_back_as_they_were_set_and_an_empty_text_removes_one() {
 
     sqs.ok("SetQueueAttributes", "q", json!({"Attributes": {"Policy": "", "RedrivePolicy": ""}}))
         .await;
-    let shown = sqs.attributes("q").await;
-    assert!(shown.get("Policy").is_none() && shown.get("RedrivePolicy").is_none(), "{shown}");
+    let response = sqs.attributes("q").await;
+    assert!(
+        response.get("Policy").is_none() && response.get("RedrivePolicy").is_none(),
+        "{response}"
+    );
     sqs.ok("SetQueueAttributes", "dead", json!({"Attributes": {"RedrivePolicy": redrive("q", 1)}}))
         .await;
     for (attributes, expected) in [

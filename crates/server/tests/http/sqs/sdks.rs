@@ -13,28 +13,30 @@ impl SqsServer {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_old_handle_is_refused_in_the_words_of_aws() {
-    let it = SqsServer::with("q.fifo", json!({})).await;
-    it.send("q.fifo", "a", json!({"MessageGroupId": "g", "MessageDeduplicationId": "d"})).await;
-    let message = it.next("q.fifo").await;
-    it.skip(31).await;
-    it.refuses_with("DeleteMessage", "q.fifo", handle(&message), "The receipt handle has expired")
+    let server = SqsServer::with("q.fifo", json!({})).await;
+    server.send("q.fifo", "a", json!({"MessageGroupId": "g", "MessageDeduplicationId": "d"})).await;
+    let message = server.next("q.fifo").await;
+    server.skip(31).await;
+    server
+        .refuses_with("DeleteMessage", "q.fifo", handle(&message), "The receipt handle has expired")
         .await;
-    it.ok("PurgeQueue", "q.fifo", json!({})).await;
-    it.refuses_with(
-        "ChangeMessageVisibility",
-        "q.fifo",
-        visible_in(9, &message),
-        "Message does not exist or is not available",
-    )
-    .await;
+    server.ok("PurgeQueue", "q.fifo", json!({})).await;
+    server
+        .refuses_with(
+            "ChangeMessageVisibility",
+            "q.fifo",
+            visible_in(9, &message),
+            "Message does not exist or is not available",
+        )
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_redrive_policy_is_explained_or_reads_back_as_it_was_set() {
-    let it = SqsServer::with("dead", json!({})).await;
+    let server = SqsServer::with("dead", json!({})).await;
     let policy = r#"{"maxReceiveCount": 4, "deadLetterTargetArn": "arn:aws:sqs:eu-west-1:1:dead"}"#;
     for policy in [policy, &redrive("dead", 4)] {
-        it.create("q", json!({"RedrivePolicy": policy})).await;
+        server.create("q", json!({"RedrivePolicy": policy})).await;
     }
     for (policy, words) in [
         ("no JSON", "not a valid JSON map"),
@@ -45,22 +47,23 @@ async fn a_redrive_policy_is_explained_or_reads_back_as_it_was_set() {
         (&redrive("q", 3), "its own"),
         (&redrive("dead.fifo", 3), "same type"),
     ] {
-        it.refuses_with(
-            "SetQueueAttributes",
-            "q",
-            json!({"Attributes": {"RedrivePolicy": policy}}),
-            words,
-        )
-        .await;
+        server
+            .refuses_with(
+                "SetQueueAttributes",
+                "q",
+                json!({"Attributes": {"RedrivePolicy": policy}}),
+                words,
+            )
+            .await;
     }
-    assert_eq!(it.attributes("q").await["RedrivePolicy"], policy);
-    it.site.put("/queues/q", r#"{"dead_letters_after": 2}"#).await;
-    assert_eq!(it.attributes("q").await["RedrivePolicy"], redrive("dead", 2));
+    assert_eq!(server.attributes("q").await["RedrivePolicy"], policy);
+    server.site.put("/queues/q", r#"{"dead_letters_after": 2}"#).await;
+    assert_eq!(server.attributes("q").await["RedrivePolicy"], redrive("dead", 2));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_entry_of_a_batch_has_its_own_trace_header_and_refusal() {
-    let it = SqsServer::with("q", json!({})).await;
+    let server = SqsServer::with("q", json!({})).await;
     let own = json!({"AWSTraceHeader": {"DataType": "String", "StringValue": "Root=own"}});
     let entries = json!({"Entries": [
         {"Id": "a", "MessageBody": "a"},
@@ -68,21 +71,24 @@ async fn each_entry_of_a_batch_has_its_own_trace_header_and_refusal() {
         {"Id": "c", "MessageBody": "c", "MessageDeduplicationId": "d"},
     ]});
     let sent = succeeded(
-        &it.call_with("SendMessageBatch", "q", entries, &[("X-Amzn-Trace-Id", "Root=call")]).await,
+        &server
+            .call_with("SendMessageBatch", "q", entries, &[("X-Amzn-Trace-Id", "Root=call")])
+            .await,
     );
     assert_eq!(
         [&sent["Failed"][0]["Id"], &sent["Failed"][0]["Code"]],
         ["c", "InvalidParameterValue"]
     );
     assert!(sent["Successful"][0]["MD5OfMessageSystemAttributes"].is_null());
-    let messages = it.receive("q", json!({})).await;
-    let traces: Vec<_> = messages.iter().map(|it| &it["Attributes"]["AWSTraceHeader"]).collect();
+    let messages = server.receive("q", json!({})).await;
+    let traces: Vec<_> =
+        messages.iter().map(|message| &message["Attributes"]["AWSTraceHeader"]).collect();
     assert_eq!(traces, ["Root=call", "Root=own"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_form_of_the_xml_protocol_gets_an_xml_error() {
-    let it = SqsServer::start().await;
+    let server = SqsServer::start().await;
     let signed = [("Authorization", "AWS4-HMAC-SHA256 Credential=a/1/r/localhost/aws4_request")];
     for (method, path, headers, body, is_xml) in [
         ("GET", "/?Action=ListQueues", &[][..], "", true),
@@ -92,7 +98,7 @@ async fn every_form_of_the_xml_protocol_gets_an_xml_error() {
         ("POST", "/work/add", &signed, "{}", false),
         ("POST", "/", &[], "{}", false),
     ] {
-        let reply = it.site.send(method, path, headers, body.as_bytes()).await;
+        let reply = server.site.send(method, path, headers, body.as_bytes()).await;
         assert_eq!(reply.body.starts_with(b"<ErrorResponse>"), is_xml, "{method} {path}");
     }
 }

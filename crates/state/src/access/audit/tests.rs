@@ -24,33 +24,33 @@ fn numbers(state: &State, before: u64) -> Vec<u64> {
 // Situation: a server loses the reply, and sends the records again. Claim: each call is in the audit once.
 #[test]
 fn a_repeated_request_adds_no_record() {
-    let mut bench = Fixture::new();
+    let mut fixture = Fixture::new();
     let audit = Action::Audit(vec![record("a", 200), record("b", 403), record("c", 200)]);
-    assert_eq!(bench.operate("r", audit.clone()), Ok(CommandReply::Audited(CallEffect::First)));
-    assert_eq!(bench.operate("r", audit), Ok(CommandReply::Audited(CallEffect::Duplicate)));
-    assert_eq!(numbers(&bench.state, u64::MAX), [3, 2, 1]);
-    assert_eq!(numbers(&bench.state, 3), [2, 1]);
-    assert_eq!((bench.state.rev(), bench.state.audit().last()), (Rev(0), 3));
+    assert_eq!(fixture.operate("r", audit.clone()), Ok(CommandReply::Audited(CallEffect::First)));
+    assert_eq!(fixture.operate("r", audit), Ok(CommandReply::Audited(CallEffect::Duplicate)));
+    assert_eq!(numbers(&fixture.state, u64::MAX), [3, 2, 1]);
+    assert_eq!(numbers(&fixture.state, 3), [2, 1]);
+    assert_eq!((fixture.state.rev(), fixture.state.audit().last()), (Rev(0), 3));
 }
 
 #[test]
 fn refused_and_failed_calls_do_not_push_out_others() {
-    let mut bench = Fixture::new();
-    bench.run(crate::Command::Switch(Version::SEVENTH)).unwrap();
-    bench.act(Action::Audit(vec![record("purge", 200)])).unwrap();
+    let mut fixture = Fixture::new();
+    fixture.run(crate::Command::SwitchVersion(Version::SEVENTH)).unwrap();
+    fixture.act(Action::Audit(vec![record("purge", 200)])).unwrap();
     for status in [400, 401, 503] {
-        bench.act(Action::Audit(vec![record("refused", status); AUDIT_REFUSALS_MAX])).unwrap();
+        fixture.act(Action::Audit(vec![record("refused", status); AUDIT_REFUSALS_MAX])).unwrap();
     }
-    let kept = numbers(&bench.state, u64::MAX);
+    let kept = numbers(&fixture.state, u64::MAX);
     assert_eq!((kept.len(), kept.first(), kept.last()), (1_001, Some(&3_001), Some(&1)));
 }
 
 #[test]
 fn the_oldest_calls_leave_first() {
-    let mut bench = Fixture::new();
+    let mut fixture = Fixture::new();
     for _ in 0..=10 {
-        bench.act(Action::Audit(vec![record("purge", 200); 1_000])).unwrap();
+        fixture.act(Action::Audit(vec![record("purge", 200); 1_000])).unwrap();
     }
-    let kept = numbers(&bench.state, u64::MAX);
+    let kept = numbers(&fixture.state, u64::MAX);
     assert_eq!((kept.len(), kept.last()), (AUDIT_CALLS_MAX, Some(&1_001)));
 }

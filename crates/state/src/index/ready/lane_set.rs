@@ -35,17 +35,17 @@ impl LaneSet {
     pub(super) fn first(
         &self,
         types: &[WorkType],
-        room: &FreeCapacity<'_>,
+        free_capacity: &FreeCapacity<'_>,
     ) -> Option<ClaimOrderKey> {
         let plain = self.plain.first(types);
         if self.by_needs.is_empty() {
             return plain;
         }
 
-        let has_capacity = !room.capacity.is_empty();
+        let has_capacity = !free_capacity.capacity.is_empty();
         let rows =
             self.by_needs.iter().take_while(|(needs, _)| has_capacity || is_for_any_worker(needs));
-        let fitting = rows.filter(|(needs, _)| room.is_enough_for(needs));
+        let fitting = rows.filter(|(needs, _)| free_capacity.is_enough_for(needs));
         fitting.filter_map(|(_, row)| row.first(types)).chain(plain).min()
     }
 
@@ -139,12 +139,13 @@ impl LaneSet {
         (old, new): HeadChange,
     ) {
         let is_read = |needs: Option<&Arc<Needs>>| {
-            has_capacity || needs.is_none_or(|it| is_for_any_worker(it))
+            has_capacity || needs.is_none_or(|needs| is_for_any_worker(needs))
         };
         for (needs, lanes) in share.rows().take_while(|(needs, _)| is_read(*needs)) {
             let row = self.row_for(needs);
             replace(&mut row.heads, old, new);
-            for work_type in types.iter().filter(|it| lanes.by_type.contains_key(*it)) {
+            for work_type in types.iter().filter(|work_type| lanes.by_type.contains_key(*work_type))
+            {
                 row.replace(work_type, old, new);
             }
         }

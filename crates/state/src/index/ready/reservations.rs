@@ -62,7 +62,7 @@ impl Reservations {
     }
 
     /// Records that a worker has no free capacity for the first job of a queue, and would get another job.
-    pub(crate) fn note_wait(&mut self, queue: &QueueName, job: JobNumber, now: ClockMs) {
+    pub(crate) fn record_wait(&mut self, queue: &QueueName, job: JobNumber, now: ClockMs) {
         let first = Reservation { job, since: now, worker: None, free_since: None };
         let reservation = self.by_queue.entry(queue.clone()).or_insert(first);
         if reservation.worker.is_none() {
@@ -80,7 +80,9 @@ impl Reservations {
         after_ms: u64,
     ) -> bool {
         let waiting = self.by_queue.get_mut(queue);
-        let due = waiting.filter(|it| it.worker.is_none() && it.since.after(after_ms) <= now);
+        let due = waiting.filter(|reservation| {
+            reservation.worker.is_none() && reservation.since.after(after_ms) <= now
+        });
         let Some(reservation) = due else { return false };
         reservation.worker = Some(worker.clone());
         self.by_worker.insert(worker.clone(), queue.clone());
@@ -88,7 +90,7 @@ impl Reservations {
     }
 
     /// Records that a worker no longer holds jobs that use its capacity.
-    pub(crate) fn note_free(&mut self, worker: &WorkerId, now: ClockMs) {
+    pub(crate) fn record_free(&mut self, worker: &WorkerId, now: ClockMs) {
         if let Some(queue) = self.by_worker.get(worker)
             && let Some(reservation) = self.by_queue.get_mut(queue)
         {
@@ -168,6 +170,6 @@ impl Reservations {
     /// The jobs that wait for capacity, and whether a worker is reserved for each.
     pub(crate) fn waiting(&self) -> impl Iterator<Item = (&QueueName, JobNumber, bool)> {
         let all = self.by_queue.iter();
-        all.map(|(queue, it)| (queue, it.job, it.worker.is_some()))
+        all.map(|(queue, reservation)| (queue, reservation.job, reservation.worker.is_some()))
     }
 }

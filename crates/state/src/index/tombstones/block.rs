@@ -44,7 +44,7 @@ pub(super) struct Block {
 
 impl Block {
     /// Creates an empty block for tombstones like this one.
-    pub(super) fn near(first: &Tombstone) -> Self {
+    pub(super) fn empty_like(first: &Tombstone) -> Self {
         Self {
             bytes: Vec::new(),
             lens: [0; _],
@@ -72,7 +72,7 @@ impl Block {
         let source = source.map(|source| self.count_queue(Some(source), 1, &mut memory));
         let bytes = &mut self.bytes;
         put_number(bytes, tombstone.until.0, self.base_until);
-        bytes.extend([flags | tombstone.how as u8, queue | source.map_or(0, |_| HAS_SOURCE)]);
+        bytes.extend([flags | tombstone.end_state as u8, queue | source.map_or(0, |_| HAS_SOURCE)]);
         bytes.extend(source);
         bytes.extend(tombstone.content_hash.to_le_bytes());
         if let Some(last) = last {
@@ -125,7 +125,7 @@ impl Block {
     /// Counts a use of a queue more or less, and returns the queue's position. For its first and its last use, adds the size of
     /// its name to `memory`: after a restart, each block has its own copy.
     fn count_queue(&mut self, queue: Option<&QueueName>, change: i8, memory: &mut usize) -> u8 {
-        let position = self.queues.iter().rposition(|it| it.0.as_ref() == queue);
+        let position = self.queues.iter().rposition(|entry| entry.0.as_ref() == queue);
         let position = position.unwrap_or_else(|| {
             self.queues.push((queue.cloned(), 0));
             self.queues.len() - 1
@@ -156,7 +156,7 @@ impl Block {
         let tombstone = Tombstone {
             id: packed_id::unpack(packed)?,
             content_hash,
-            how: END_STATES[usize::from(flags & 3)],
+            end_state: END_STATES[usize::from(flags & 3)],
             last_attempt,
             until,
             queue: queue_at(queue & !HAS_SOURCE),
@@ -168,7 +168,8 @@ impl Block {
 
 /// The size of a tombstone's id and queues in a snapshot, bytes.
 fn snapshot_texts(tombstone: &Tombstone) -> usize {
-    let name = |queue: &Option<QueueName>| queue.as_ref().map_or(0, |it| 8 + it.as_str().len());
+    let name =
+        |queue: &Option<QueueName>| queue.as_ref().map_or(0, |queue| 8 + queue.as_str().len());
     tombstone.id.as_str().len() + name(&tombstone.queue) + name(&tombstone.dead_letter_of)
 }
 

@@ -34,11 +34,11 @@ impl Format {
         if text.len() != self.pattern.len() {
             return None;
         }
-        text.iter().zip(self.pattern).try_fold(0_u128, |number, (letter, expected)| {
+        text.iter().zip(self.pattern).try_fold(0_u128, |number, (byte, expected)| {
             if *expected != b'#' {
-                return (letter == expected).then_some(number);
+                return (byte == expected).then_some(number);
             }
-            let value = (*self.values.get(usize::from(*letter))?)?;
+            let value = (*self.values.get(usize::from(*byte))?)?;
             Some(number.checked_mul(self.digits.len() as u128)? | u128::from(value))
         })
     }
@@ -46,8 +46,8 @@ impl Format {
     fn write(&self, mut number: u128) -> Option<JobId> {
         let text = &mut [0; 36][..self.pattern.len()];
         text.copy_from_slice(self.pattern);
-        for letter in text.iter_mut().rev().filter(|letter| **letter == b'#') {
-            *letter = self.digits[usize::from(number.to_le_bytes()[0]) & (self.digits.len() - 1)];
+        for byte in text.iter_mut().rev().filter(|byte| **byte == b'#') {
+            *byte = self.digits[usize::from(number.to_le_bytes()[0]) & (self.digits.len() - 1)];
             number >>= self.digits.len().trailing_zeros();
         }
         id_of(text)
@@ -57,7 +57,8 @@ impl Format {
 /// Appends an id, and returns how many bytes it took.
 pub(super) fn put(bytes: &mut Vec<u8>, id: &JobId) -> usize {
     let (start, text) = (bytes.len(), id.as_str().as_bytes());
-    match FORMATS.iter().zip(FIRST_TAG..).find_map(|(it, tag)| Some((tag, it.parse(text)?))) {
+    match FORMATS.iter().zip(FIRST_TAG..).find_map(|(format, tag)| Some((tag, format.parse(text)?)))
+    {
         Some((tag, number)) => bytes.extend([tag].into_iter().chain(number.to_le_bytes())),
         None => bytes.extend(text),
     }

@@ -41,13 +41,15 @@ impl State {
         if !set.is_over() {
             let ms = if set.is_idle() { self.limits.retention_ms } else { WAIT_TIMEOUT_MS_MAX };
             let phase = self.phase_after(Delay::For(ms.max(1)));
-            return self.adjust(id.parent, |job| job.phase = phase);
+            return self.edit_deadline(id.parent, |job| job.phase = phase);
         }
         let ChildCounts { total, completed, failed, cancelled, expired, .. } = set.counts;
         if completed < total {
             let parts = [(failed, "failed"), (cancelled, "cancelled"), (expired, "expired")];
-            let parts =
-                parts.iter().filter(|it| it.0 > 0).map(|(count, how)| format!("{count} {how}"));
+            let parts = parts
+                .iter()
+                .filter(|entry| entry.0 > 0)
+                .map(|(count, how)| format!("{count} {how}"));
             let parts = parts.collect::<Vec<_>>().join(", ");
             let error =
                 format!("{} of {total} children were unsuccessful: {parts}", total - completed);
@@ -56,9 +58,9 @@ impl State {
         let result = format!(
             r#"{{"total":{total},"added":{total},"unfinished":0,"completed":{total},"failed":0,"cancelled":0,"expired":0}}"#
         );
-        let phase = self.ending(EndState::Completed);
+        let phase = self.ended_phase(EndState::Completed);
         self.transition(id.parent, changes, |job| {
-            job.report_mut().result = Some(result.into_bytes().into_boxed_slice().into());
+            job.output_mut().result = Some(result.into_bytes().into_boxed_slice().into());
             job.phase = phase;
         });
         self.drop_values(id.parent);
@@ -74,9 +76,9 @@ impl State {
     }
 
     fn fail_batch(&mut self, number: JobNumber, error: &str, changes: &mut Vec<Change>) {
-        let phase = self.ending(EndState::Failed);
+        let phase = self.ended_phase(EndState::Failed);
         self.transition(number, changes, |job| {
-            job.report_mut().failure = Some(error.into());
+            job.output_mut().failure = Some(error.into());
             job.phase = phase;
         });
     }
@@ -85,7 +87,7 @@ impl State {
     /// default retention, unless the cluster refuses new jobs.
     pub(crate) fn has_fresh_rows(&self, job: &Job) -> bool {
         let Phase::Ended(ending) = job.phase else { return false };
-        !self.is_short
+        !self.has_shortage
             && self.is_batch(job.number)
             && self.wall < ending.at.after(self.limits.retention_ms / 60)
     }

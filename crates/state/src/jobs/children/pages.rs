@@ -34,16 +34,16 @@ enum Target {
 }
 
 impl ChildSet {
-    fn reply(&self, once: CallEffect) -> CommandReply {
+    fn reply(&self, effect: CallEffect) -> CommandReply {
         let ChildCounts { total, added, .. } = self.counts;
-        CommandReply::ChildrenAdded { once, total, added, digest: self.digest.clone() }
+        CommandReply::ChildrenAdded { effect, total, added, digest: self.digest.clone() }
     }
 }
 
 impl AddChildren {
     fn repeat(&self, added: u32) -> Target {
-        let (once, digest) = (CallEffect::Duplicate, self.digest.clone());
-        Target::Repeat(CommandReply::ChildrenAdded { once, total: self.total, added, digest })
+        let (effect, digest) = (CallEffect::Duplicate, self.digest.clone());
+        Target::Repeat(CommandReply::ChildrenAdded { effect, total: self.total, added, digest })
     }
 
     /// The index after the page's last job.
@@ -64,7 +64,7 @@ impl AddChildren {
                 ("group", job.group.is_some()),
                 ("depends_on", !job.depends_on.is_empty()),
             ];
-            if let Some((field, _)) = relations.into_iter().find(|it| it.1) {
+            if let Some((field, _)) = relations.into_iter().find(|entry| entry.1) {
                 return Err(invalid(index, field, "isn't allowed for a child; leave it out"));
             }
             if job.tags.len() >= TAGS_MAX + usize::from(job.tags.contains_key(PARENT_TAG)) {
@@ -100,8 +100,8 @@ impl State {
             }
             (SetOwner::Batch(queue), None) => {
                 let (number, batch) = (self.next_job, vec![page.batch_job(queue)]);
-                let batch = self.check(batch, Vec::new(), &[])?;
-                self.enqueue(batch, &[], &page.add.private, changes);
+                let batch = self.validate_jobs(batch, Vec::new(), &[])?;
+                self.enqueue(batch, &[], &page.add.private_queues, changes);
                 self.job_mut(number).content_hash = page.batch_hash();
                 number
             }
@@ -109,7 +109,7 @@ impl State {
         };
         let id = set.unwrap_or_else(|| self.create_set(parent, &page));
         let first = self.next_job.0;
-        let children = self.enqueue(children, &[], &page.add.private, changes);
+        let children = self.enqueue(children, &[], &page.add.private_queues, changes);
         let mut added = counts.added;
         for (number, child) in (first..).zip(children) {
             let (job, queue) = (JobNumber(number), child.queue);
@@ -179,15 +179,20 @@ impl State {
                 }
             },
         };
-        let job = self.current(self.job_numbered(parent));
+        let job = self.current(self.job_by_number(parent));
         let Some((id, set)) = set else {
             job.check_writable()?;
-            if self.is_batch(parent) || job.saved().is_some_and(|it| it.wait(&page.name).is_some())
+            if self.is_batch(parent)
+                || job.saved().is_some_and(|saved| saved.wait(&page.name).is_some())
             {
                 return Err(job.refusal(SavedRefusal::NotASet));
             }
             // Until their waits are reached, sets don't count among the job's own names.
-            if self.families.get(&parent).is_some_and(|it| it.live().count() >= SAVED_NAMES_MAX) {
+            if self
+                .families
+                .get(&parent)
+                .is_some_and(|family| family.live().count() >= SAVED_NAMES_MAX)
+            {
                 return Err(job.refusal(SavedRefusal::OverLimit));
             }
             self.check_saved_limits(&job, true, "", 0)?;
@@ -209,9 +214,9 @@ impl State {
     /// The reply to a page whose items are all added, and whose attempt has since released the parent.
     fn repeat_after_release(&self, page: &AddChildren, token: Token) -> Option<CommandReply> {
         let FoundJobOrTombstone::Job(job) = self.find(&page.parent)? else { return None };
-        let how = job.attempt_under(token)?.ended.as_ref()?.how;
+        let end = job.attempt_under(token)?.ended.as_ref()?.end;
         let (_, set) = self.set_named(job.number, &page.name)?;
-        let is_repeat = how == AttemptEnd::Released && page.end() <= set.counts.added.into();
+        let is_repeat = end == AttemptEnd::Released && page.end() <= set.counts.added.into();
         (is_repeat && self.version >= Version::NINTH).then(|| set.reply(CallEffect::Duplicate))
     }
 
@@ -222,7 +227,9 @@ impl State {
             Some(FoundJobOrTombstone::Job(job)) => {
                 (Some(job.content_hash), self.is_batch(job.number))
             }
-            Some(FoundJobOrTombstone::Tombstone(_, it)) => (Some(it.content_hash), false),
+            Some(FoundJobOrTombstone::Tombstone(_, tombstone)) => {
+                (Some(tombstone.content_hash), false)
+            }
             None => (None, false),
         };
         let taken = self.content_hash_of(&page.parent);
@@ -257,7 +264,7 @@ impl State {
         let queues = jobs.iter().map(|job| &job.queue).collect::<BTreeSet<_>>();
         let queues = queues.into_iter().cloned().collect();
         self.check_depth(set.or_else(|| Some(self.set_of_child(parent?)?.0)), &queues)?;
-        let children = self.check(jobs, conditions, &[]).map_err(|mut rejection| {
+        let children = self.validate_jobs(jobs, conditions, &[]).map_err(|mut rejection| {
             if let Rejection::Invalid { index, .. } = &mut rejection {
                 *index += skipped;
             }
@@ -270,7 +277,7 @@ impl State {
 
     /// How many of a page's first jobs would be skipped or added now. `None` if no queue's limit would cut the page.
     pub fn page_capacity(&self, page: &AddChildren) -> Option<usize> {
-        if self.indexes.bounds.on_adds.is_empty() {
+        if self.indexes.limited_queues.on_adds.is_empty() {
             return None;
         }
         let (parent, set, skipped) = match self.target_of(page).ok()? {
@@ -296,9 +303,9 @@ impl State {
         let fitting_in = |levels| {
             let mut rooms = BTreeMap::new();
             jobs.iter().enumerate().find_map(|(position, job)| {
-                let room = || self.room(&job.queue).with_levels(levels);
-                let room = rooms.entry(&job.queue).or_insert_with(room);
-                Some((position, room.take_all(1, job.payload.bytes.len() as u64).err()?))
+                let headroom = || self.headroom(&job.queue).with_levels(levels);
+                let headroom = rooms.entry(&job.queue).or_insert_with(headroom);
+                Some((position, headroom.take_all(1, job.payload.bytes.len() as u64).err()?))
             })
         };
         let Some((position, full)) = fitting_in(0) else { return Ok(jobs.len()) };
@@ -310,17 +317,20 @@ impl State {
         };
         if let Some(parent) = parent.filter(|_| exempt > 0 && self.version >= Version::NINTH) {
             // A deeper level has more room, so the deepest parents can always finish.
-            let above = successors(Some(parent), |it| Some(self.set_of_child(*it)?.0.parent));
+            let above =
+                successors(Some(parent), |number| Some(self.set_of_child(*number)?.0.parent));
             let level = above.take(DEPTH_MAX + 1).count();
-            let fitting = fitting_in(level.min(LEVELS_MAX) as u64).map_or(jobs.len(), |it| it.0);
+            let fitting =
+                fitting_in(level.min(LEVELS_MAX) as u64).map_or(jobs.len(), |entry| entry.0);
             // Deeper families, and those in a queue that is far above its limits, get one child at a time, depth first.
             let mut newer = self.indexes.counts.newest_unfinished(&jobs[0].queue, NEWEST_SEARCHED);
-            let is_newest = !newer.any(|it| it > parent && self.set_of_child(it).is_some());
+            let is_newest =
+                !newer.any(|number| number > parent && self.set_of_child(number).is_some());
             exempt = exempt.min(fitting.max(usize::from(is_newest && level <= DEPTH_MAX)));
         }
         // Nothing would free capacity for a new batch's first item. All other children get their turn.
         if parent.is_none() {
-            self.room(&jobs[0].queue).check_size(0, jobs[0].payload.bytes.len() as u64)?;
+            self.headroom(&jobs[0].queue).check_size(0, jobs[0].payload.bytes.len() as u64)?;
         }
         Some(position.max(exempt)).filter(|count| *count > 0).ok_or(full)
     }

@@ -71,29 +71,39 @@ impl State {
 
     /// Checks that cancelling a job can't reach a job that doesn't exist for the current command.
     pub(crate) fn check_cascade(&self, job: &Job) -> Result<(), Rejection> {
-        if self.reach.as_ref().is_some_and(|reach| self.cancels_outside(reach, job.number)) {
+        if self
+            .restriction
+            .as_ref()
+            .is_some_and(|restriction| self.cancels_outside(restriction, job.number))
+        {
             return Err(job.refusal(SavedRefusal::ForeignChildren));
         }
         Ok(())
     }
 
     /// Whether cancelling a job could cancel a descendant outside these queues.
-    pub(crate) fn cancels_outside(&self, reach: &QueueRestriction, parent: JobNumber) -> bool {
+    pub(crate) fn cancels_outside(
+        &self,
+        restriction: &QueueRestriction,
+        parent: JobNumber,
+    ) -> bool {
         let Some(family) = self.families.get(&parent) else { return false };
-        family.live().any(|set| (set.may_be_active() || !set.is_idle()) && is_foreign(set, reach))
+        family
+            .live()
+            .any(|set| (set.may_be_active() || !set.is_idle()) && is_foreign(set, restriction))
     }
 
     /// Whether a job may have descendants outside these queues, in any state.
     pub(crate) fn has_descendants_outside(
         &self,
-        reach: &QueueRestriction,
+        restriction: &QueueRestriction,
         parent: JobNumber,
     ) -> bool {
         let Some(family) = self.families.get(&parent) else { return false };
-        family.live().any(|set| is_foreign(set, reach))
+        family.live().any(|set| is_foreign(set, restriction))
     }
 }
 
-fn is_foreign(set: &ChildSet, reach: &QueueRestriction) -> bool {
-    set.queues.len() > SET_QUEUES_MAX || !set.queues.iter().all(|queue| reach.has(queue))
+fn is_foreign(set: &ChildSet, restriction: &QueueRestriction) -> bool {
+    set.queues.len() > SET_QUEUES_MAX || !set.queues.iter().all(|queue| restriction.has(queue))
 }

@@ -55,7 +55,7 @@ impl State {
             (Sweep::Retry, Some(end))
                 if end != JobState::Completed && self.can_run_again(child) =>
             {
-                self.put_back(child, Dependencies::Await, changes);
+                self.requeue(child, Dependencies::Await, changes);
             }
             _ => {}
         }
@@ -68,7 +68,7 @@ impl State {
     /// Whether an unsuccessful child can be retried. The limits of its queue don't apply.
     pub(super) fn can_run_again(&self, child: JobNumber) -> bool {
         self.jobs.get(child).is_some_and(|job| {
-            !job.has_unsaved_outcomes() && self.existing(&job.attributes.queue).is_ok()
+            !job.has_unsaved_outcomes() && self.existing_queue(&job.attributes.queue).is_ok()
         })
     }
 
@@ -79,7 +79,7 @@ impl State {
             self.rev.0 += 1;
             self.edit_set(id, |set| set.sweep = Some((Sweep::Evict, 0)));
         }
-        CommandReply::RoomMade(starts.into())
+        CommandReply::Evicted(starts.into())
     }
 
     /// The largest set whose parent has finished, as have its dependents; if there is none, with `is_urgent` the largest of
@@ -123,6 +123,6 @@ impl State {
     }
 
     fn is_done(&self, parent: JobNumber) -> bool {
-        self.state_now(&self.job_numbered(parent)).is_terminal() && !self.is_needed(parent)
+        self.state_now(&self.job_by_number(parent)).is_terminal() && !self.is_needed(parent)
     }
 }

@@ -25,7 +25,7 @@ const HOUR_MS: u64 = 3_600_000;
 fn page(parent: &str, owner: SetOwner, name: &str, total: u32, indexes: Range<u32>) -> AddChildren {
     let offset = indexes.start;
     let jobs = indexes.map(|index| job_in(&format!("{name}{index}"), "kids", "t", 50)).collect();
-    let add = AddWithConditions { jobs, conditions: Vec::new(), private: [].into() };
+    let add = AddWithConditions { jobs, conditions: Vec::new(), private_queues: [].into() };
     AddChildren {
         parent: id_of(parent),
         owner,
@@ -53,30 +53,30 @@ impl From<AddChildren> for Command {
 }
 
 fn empty(steps_max: u32) -> Fixture {
-    let mut bench = Fixture::with_limits(Limits { steps_max, ..Limits::default() });
-    bench.run(Command::Switch(Version::EIGHTH)).unwrap();
-    bench
+    let mut fixture = Fixture::with_limits(Limits { steps_max, ..Limits::default() });
+    fixture.run(Command::SwitchVersion(Version::EIGHTH)).unwrap();
+    fixture
 }
 
 /// A state in which a worker holds `a`.
 fn holding() -> (Fixture, Grant) {
-    let mut bench = empty(600);
-    bench.add(job("a")).unwrap();
-    let grant = bench.claim();
-    (bench, grant)
+    let mut fixture = empty(600);
+    fixture.add(job("a")).unwrap();
+    let grant = fixture.claim();
+    (fixture, grant)
 }
 
 /// A state in which `a` waits for the set `c`.
 fn waiting(total: u32) -> Fixture {
-    let (mut bench, grant) = holding();
-    bench.gather(&grant, "c", total);
-    bench
+    let (mut fixture, grant) = holding();
+    fixture.gather(&grant, "c", total);
+    fixture
 }
 
 fn batch(total: u32) -> Fixture {
-    let mut bench = empty(600);
-    bench.added(of_batch(total, 0..total));
-    bench
+    let mut fixture = empty(600);
+    fixture.added(of_batch(total, 0..total));
+    fixture
 }
 
 fn callback(id: &str, on_dependency_failure: OnDependencyFailure) -> NewJob {
@@ -113,19 +113,19 @@ impl Fixture {
 
     /// Completes the next child with this result.
     fn succeed(&mut self, result: impl Into<Bytes>) {
-        let holding = held(&self.claim_in("kids"));
+        let lease = held(&self.claim_in("kids"));
         self.run_all([Command::Complete(Complete {
-            holding,
+            lease,
             result: Some(result.into()),
-            then: Vec::new(),
+            follow_ups: Vec::new(),
         })]);
     }
 
     /// Fails the next child for good.
     fn fail_child(&mut self) {
-        let holding = held(&self.claim_in("kids"));
+        let lease = held(&self.claim_in("kids"));
         self.run_all([Command::Fail(Fail {
-            holding,
+            lease,
             error: Some("é".repeat(200).into()),
             retry: Retry::Never,
         })]);
@@ -189,352 +189,363 @@ fn reason(result: Result<CommandReply, Rejection>) -> SavedRefusal {
 
 #[test]
 fn a_child_that_loses_its_last_lease_has_an_error() {
-    let mut bench = waiting(1);
-    while bench.state_of("c0") != Failed {
-        bench.claim_in("kids");
-        bench.pass(60_000);
+    let mut fixture = waiting(1);
+    while fixture.state_of("c0") != Failed {
+        fixture.claim_in("kids");
+        fixture.pass(60_000);
     }
-    let error = bench.rows().remove(0).error;
+    let error = fixture.rows().remove(0).error;
     assert_eq!(error.as_deref(), Some("its last attempt timed out or lost its worker"));
 }
 
 #[test]
 fn rows_follow_their_jobs_and_outlast_them() {
-    let mut bench = waiting(3);
-    bench.succeed("7");
-    bench.fail_child();
-    assert_eq!(bench.tally(), [1, 1, 1]);
-    assert_eq!(bench.rows()[1].error, Some("é".repeat(128)));
-    bench.retry("c1").unwrap();
-    assert_eq!((bench.tally(), bench.rows()[1].error.clone()), ([2, 1, 0], None));
-    bench.catch_up(HOUR_MS);
-    bench.catch_up(HOUR_MS);
+    let mut fixture = waiting(3);
+    fixture.succeed("7");
+    fixture.fail_child();
+    assert_eq!(fixture.tally(), [1, 1, 1]);
+    assert_eq!(fixture.rows()[1].error, Some("é".repeat(128)));
+    fixture.retry("c1").unwrap();
+    assert_eq!((fixture.tally(), fixture.rows()[1].error.clone()), ([2, 1, 0], None));
+    fixture.catch_up(HOUR_MS);
+    fixture.catch_up(HOUR_MS);
     assert_eq!(
-        (bench.state.job(&id_of("c0")), bench.rows()[0].result.clone()),
+        (fixture.state.job(&id_of("c0")), fixture.rows()[0].result.clone()),
         (None, Some("7".into()))
     );
 }
 
 #[test]
 fn the_wait_ends_with_the_last_child() {
-    let mut bench = waiting(2);
-    bench.succeed("1");
-    assert_eq!(bench.state_of("a"), Scheduled);
-    bench.fail_child();
-    let grant = bench.claim_in("default");
-    assert_eq!(bench.waited(&grant, "c"), WaitStatus::Signalled);
-    bench.added(of_holder(&grant, "none", 0, 0..0));
-    assert_eq!(bench.waited(&grant, "none"), WaitStatus::Signalled);
+    let mut fixture = waiting(2);
+    fixture.succeed("1");
+    assert_eq!(fixture.state_of("a"), Scheduled);
+    fixture.fail_child();
+    let grant = fixture.claim_in("default");
+    assert_eq!(fixture.waited(&grant, "c"), WaitStatus::Signalled);
+    fixture.added(of_holder(&grant, "none", 0, 0..0));
+    assert_eq!(fixture.waited(&grant, "none"), WaitStatus::Signalled);
 }
 
 #[test]
 fn pages_skip_known_indexes_and_leave_no_gap() {
-    let (mut bench, grant) = holding();
-    assert_eq!(bench.added(of_holder(&grant, "c", 5, 1..2)), 0);
+    let (mut fixture, grant) = holding();
+    assert_eq!(fixture.added(of_holder(&grant, "c", 5, 1..2)), 0);
     for (indexes, added) in [(0..2, 2), (0..2, 2), (3..5, 2), (1..4, 4)] {
-        assert_eq!(bench.added(of_holder(&grant, "c", 5, indexes)), added);
+        assert_eq!(fixture.added(of_holder(&grant, "c", 5, indexes)), added);
     }
-    assert_eq!(bench.refusal(wait(&grant, "c", 1)), SavedRefusal::PartlyAdded);
-    assert_eq!(bench.refusal(of_holder(&grant, "c", 6, 4..5).into()), SavedRefusal::OtherItems);
-    assert_eq!(bench.added(of_holder(&grant, "c", 5, 4..5)), 5);
+    assert_eq!(fixture.refusal(wait(&grant, "c", 1)), SavedRefusal::PartlyAdded);
+    assert_eq!(fixture.refusal(of_holder(&grant, "c", 6, 4..5).into()), SavedRefusal::OtherItems);
+    assert_eq!(fixture.added(of_holder(&grant, "c", 5, 4..5)), 5);
     // A replay gets the first run's set, whatever it sends.
-    assert_eq!((bench.added(of_holder(&grant, "c", 9, 0..9)), bench.tally()), (5, [5, 0, 0]));
+    assert_eq!((fixture.added(of_holder(&grant, "c", 9, 0..9)), fixture.tally()), (5, [5, 0, 0]));
 }
 
 #[test]
 fn a_set_and_a_signal_cannot_share_a_name() {
-    let (mut bench, grant) = holding();
-    bench.run_all([signal("go", "1"), of_holder(&grant, "c", 1, 0..1).into()]);
-    assert_eq!(bench.refusal(of_holder(&grant, "go", 1, 0..1).into()), SavedRefusal::NotASet);
-    assert_eq!(bench.refusal(signal("c", "1")), SavedRefusal::IsSet);
+    let (mut fixture, grant) = holding();
+    fixture.run_all([signal("go", "1"), of_holder(&grant, "c", 1, 0..1).into()]);
+    assert_eq!(fixture.refusal(of_holder(&grant, "go", 1, 0..1).into()), SavedRefusal::NotASet);
+    assert_eq!(fixture.refusal(signal("c", "1")), SavedRefusal::IsSet);
 }
 
 #[test]
 fn a_purged_parent_is_not_woken() {
-    let mut bench = empty(1);
+    let mut fixture = empty(1);
     for id in ["x", "y", "z"] {
-        bench.add(NewJob { delay: Delay::For(HOUR_MS), ..job(id) }).unwrap();
+        fixture.add(NewJob { delay: Delay::For(HOUR_MS), ..job(id) }).unwrap();
     }
-    bench.add(job("a")).unwrap();
-    let grant = bench.claim();
-    bench.gather(&grant, "c", 1);
-    let child = bench.claim_in("kids");
-    bench.act(Action::PurgeQueue("default".parse().unwrap())).unwrap();
-    bench.complete(&child).unwrap();
-    assert_eq!(bench.state.job_numbered(JobNumber(3)).state(), Scheduled, "it isn't cleared yet");
-    bench.catch_up(0);
-    assert_eq!(bench.state_of("a"), Cancelled);
+    fixture.add(job("a")).unwrap();
+    let grant = fixture.claim();
+    fixture.gather(&grant, "c", 1);
+    let child = fixture.claim_in("kids");
+    fixture.act(Action::PurgeQueue("default".parse().unwrap())).unwrap();
+    fixture.complete(&child).unwrap();
+    assert_eq!(
+        fixture.state.job_by_number(JobNumber(3)).state(),
+        Scheduled,
+        "it isn't cleared yet"
+    );
+    fixture.catch_up(0);
+    assert_eq!(fixture.state_of("a"), Cancelled);
 }
 
 #[test]
 fn a_cancel_a_purge_and_a_timeout_reach_all_descendants() {
     let ends: [fn(&mut Fixture); 3] = [
-        |bench| bench.run_all([cancel()]),
-        |bench| _ = bench.act(Action::PurgeQueue("default".parse().unwrap())).unwrap(),
-        |bench| {
-            bench.pass(100 * HOUR_MS);
-            let grant = bench.claim_in("default");
-            assert_eq!(bench.waited(&grant, "c"), WaitStatus::TimedOut);
+        |fixture| fixture.run_all([cancel()]),
+        |fixture| _ = fixture.act(Action::PurgeQueue("default".parse().unwrap())).unwrap(),
+        |fixture| {
+            fixture.pass(100 * HOUR_MS);
+            let grant = fixture.claim_in("default");
+            assert_eq!(fixture.waited(&grant, "c"), WaitStatus::TimedOut);
         },
     ];
     for end in ends {
-        let mut bench = waiting(3);
-        let (waits, fails) = (bench.claim_in("kids"), bench.claim_in("kids"));
-        bench.added(of_holder(&waits, "g", 1, 0..1));
-        bench.run_all([
+        let mut fixture = waiting(3);
+        let (waits, fails) = (fixture.claim_in("kids"), fixture.claim_in("kids"));
+        fixture.added(of_holder(&waits, "g", 1, 0..1));
+        fixture.run_all([
             wait(&waits, "g", WAIT_TIMEOUT_MS_MAX),
             of_holder(&fails, "h", 1, 0..1).into(),
         ]);
-        bench.fail(&fails, Retry::Never).unwrap();
-        assert_eq!(bench.state_of("h0"), Pending, "a failed parent's children continue");
-        end(&mut bench);
-        assert_eq!(bench.states(["c0", "c2", "g0", "h0"]), [Cancelled; 4]);
+        fixture.fail(&fails, Retry::Never).unwrap();
+        assert_eq!(fixture.state_of("h0"), Pending, "a failed parent's children continue");
+        end(&mut fixture);
+        assert_eq!(fixture.states(["c0", "c2", "g0", "h0"]), [Cancelled; 4]);
     }
 }
 
 #[test]
 fn an_expired_parent_cancels_its_children() {
-    let mut bench = empty(600);
-    bench.configure("default", |it| it.retries.max_age_ms = Patch::Set(1000));
-    bench.add(job("a")).unwrap();
-    let grant = bench.claim();
-    bench.added(of_holder(&grant, "c", 1, 0..1));
-    bench.release(&grant).unwrap();
-    bench.pass(1000);
-    assert_eq!(bench.states(["a", "c0"]), [Expired, Cancelled]);
+    let mut fixture = empty(600);
+    fixture.configure("default", |configure| configure.retries.max_age_ms = Patch::Set(1000));
+    fixture.add(job("a")).unwrap();
+    let grant = fixture.claim();
+    fixture.added(of_holder(&grant, "c", 1, 0..1));
+    fixture.release(&grant).unwrap();
+    fixture.pass(1000);
+    assert_eq!(fixture.states(["a", "c0"]), [Expired, Cancelled]);
 }
 
 #[test]
 fn a_retry_reopens_only_the_sets_that_the_parent_has_not_handled() {
     for (forget, child) in [(&["c"][..], Pending), (&[], Failed)] {
-        let mut bench = waiting(2);
-        bench.succeed("1");
-        bench.fail_child();
-        bench.read_and_fail(forget);
-        bench.retry("a").unwrap();
-        assert_eq!(bench.states(["c0", "c1"]), [Completed, child]);
-        let grant = bench.claim_in("default");
-        assert_eq!(bench.waited(&grant, "c") == WaitStatus::Waiting, child == Pending);
+        let mut fixture = waiting(2);
+        fixture.succeed("1");
+        fixture.fail_child();
+        fixture.read_and_fail(forget);
+        fixture.retry("a").unwrap();
+        assert_eq!(fixture.states(["c0", "c1"]), [Completed, child]);
+        let grant = fixture.claim_in("default");
+        assert_eq!(fixture.waited(&grant, "c") == WaitStatus::Waiting, child == Pending);
     }
 }
 
 #[test]
 fn a_retry_is_recursive_and_clears_the_deadline() {
-    let mut bench = waiting(1);
-    let child = bench.claim_in("kids");
-    bench.gather(&child, "g", 1);
-    bench.pass(100 * HOUR_MS);
-    bench.read_and_fail(&["c"]);
-    assert_eq!(bench.states(["c0", "g0"]), [Cancelled; 2]);
-    bench.retry("a").unwrap();
-    assert_eq!(bench.states(["c0", "g0"]), [Pending; 2]);
-    let grant = bench.claim_in("default");
-    assert_eq!(bench.waited(&grant, "c"), WaitStatus::Waiting);
+    let mut fixture = waiting(1);
+    let child = fixture.claim_in("kids");
+    fixture.gather(&child, "g", 1);
+    fixture.pass(100 * HOUR_MS);
+    fixture.read_and_fail(&["c"]);
+    assert_eq!(fixture.states(["c0", "g0"]), [Cancelled; 2]);
+    fixture.retry("a").unwrap();
+    assert_eq!(fixture.states(["c0", "g0"]), [Pending; 2]);
+    let grant = fixture.claim_in("default");
+    assert_eq!(fixture.waited(&grant, "c"), WaitStatus::Waiting);
 }
 
 #[test]
 fn a_child_can_be_retried_until_its_parent_has_read_its_outcome() {
-    let mut bench = waiting(2);
-    bench.succeed("1");
-    bench.fail_child();
-    assert_eq!(reason(bench.retry("c0")), SavedRefusal::ChildCompleted);
-    bench.retry("c1").unwrap();
-    let grant = bench.claim_in("default");
-    assert_eq!(bench.waited(&grant, "c"), WaitStatus::Waiting);
-    bench.fail_child();
-    bench.read_and_fail(&[]);
-    assert_eq!(reason(bench.retry("c1")), SavedRefusal::ChildRead);
+    let mut fixture = waiting(2);
+    fixture.succeed("1");
+    fixture.fail_child();
+    assert_eq!(reason(fixture.retry("c0")), SavedRefusal::ChildCompleted);
+    fixture.retry("c1").unwrap();
+    let grant = fixture.claim_in("default");
+    assert_eq!(fixture.waited(&grant, "c"), WaitStatus::Waiting);
+    fixture.fail_child();
+    fixture.read_and_fail(&[]);
+    assert_eq!(reason(fixture.retry("c1")), SavedRefusal::ChildRead);
     let all = RetryJobs { queue: "kids".parse().unwrap(), state: Failed, limit: 9 };
-    assert_eq!(bench.state.retriable(&all), []);
+    assert_eq!(fixture.state.retriable(&all), []);
 }
 
 #[test]
 fn a_dropped_set_cancels_its_unfinished_children_and_frees_the_others() {
     let drops: [fn(&mut Fixture, &Grant); 5] = [
-        |bench, grant| _ = bench.complete(grant).unwrap(),
-        |bench, grant| {
-            bench.run_all([Command::Restart(Box::new(Restart {
-                holding: held(grant),
+        |fixture, grant| _ = fixture.complete(grant).unwrap(),
+        |fixture, grant| {
+            fixture.run_all([Command::Restart(Box::new(Restart {
+                lease: held(grant),
                 value: "1".into(),
             }))]);
         },
-        |bench, grant| {
-            _ = bench
+        |fixture, grant| {
+            _ = fixture
                 .fail(grant, Retry::Never)
-                .and_then(|_| bench.act(Action::DiscardJob(id_of("a"))))
+                .and_then(|_| fixture.act(Action::DiscardJob(id_of("a"))))
                 .unwrap();
         },
-        |bench, grant| {
-            _ = bench.fail(grant, Retry::Never).and_then(|_| bench.retry_from(None)).unwrap();
+        |fixture, grant| {
+            _ = fixture.fail(grant, Retry::Never).and_then(|_| fixture.retry_from(None)).unwrap();
         },
-        |bench, grant| {
-            _ = bench.fail(grant, Retry::Never).and_then(|_| bench.retry_from(Some("c"))).unwrap();
+        |fixture, grant| {
+            _ = fixture
+                .fail(grant, Retry::Never)
+                .and_then(|_| fixture.retry_from(Some("c")))
+                .unwrap();
         },
     ];
     for drop in drops {
-        let (mut bench, grant) = holding();
-        bench.added(of_holder(&grant, "c", 2, 0..2));
-        bench.succeed("1");
-        drop(&mut bench, &grant);
-        assert!(bench.has_no_sets() && bench.saved().waits().next().is_none());
-        assert_eq!(bench.state_of("c1"), Cancelled);
-        bench.retry("c0").unwrap();
+        let (mut fixture, grant) = holding();
+        fixture.added(of_holder(&grant, "c", 2, 0..2));
+        fixture.succeed("1");
+        drop(&mut fixture, &grant);
+        assert!(fixture.has_no_sets() && fixture.saved().waits().next().is_none());
+        assert_eq!(fixture.state_of("c1"), Cancelled);
+        fixture.retry("c0").unwrap();
     }
 }
 
 #[test]
 fn a_retry_from_a_later_step_keeps_a_read_set() {
-    let mut bench = waiting(1);
-    bench.fail_child();
-    let grant = bench.claim_in("default");
-    bench.run_all([wait(&grant, "c", 1), step(&grant, "refund", "1")]);
-    bench.fail(&grant, Retry::Never).unwrap();
-    bench.retry_from(Some("refund")).unwrap();
-    assert_eq!((bench.tally(), bench.set().is_read), ([0, 0, 1], true));
+    let mut fixture = waiting(1);
+    fixture.fail_child();
+    let grant = fixture.claim_in("default");
+    fixture.run_all([wait(&grant, "c", 1), step(&grant, "refund", "1")]);
+    fixture.fail(&grant, Retry::Never).unwrap();
+    fixture.retry_from(Some("refund")).unwrap();
+    assert_eq!((fixture.tally(), fixture.set().is_read), ([0, 0, 1], true));
 }
 
 #[test]
 fn a_batch_ends_with_its_counts_and_no_worker_gets_it() {
-    let mut bench = batch(2);
-    bench.succeed("1");
-    bench.fail_child();
-    assert_eq!(bench.view().error.as_deref(), Some("1 of 2 children were unsuccessful: 1 failed"));
-    assert_eq!(reason(bench.retry_from(None)), SavedRefusal::IsBatch);
-    bench.retry("a").unwrap();
-    assert_eq!(bench.claim_ids(|it| it.queues = vec!["default".parse().unwrap()]), [""; 0]);
-    bench.succeed("2");
+    let mut fixture = batch(2);
+    fixture.succeed("1");
+    fixture.fail_child();
+    assert_eq!(
+        fixture.view().error.as_deref(),
+        Some("1 of 2 children were unsuccessful: 1 failed")
+    );
+    assert_eq!(reason(fixture.retry_from(None)), SavedRefusal::IsBatch);
+    fixture.retry("a").unwrap();
+    assert_eq!(fixture.claim_ids(|claim| claim.queues = vec!["default".parse().unwrap()]), [""; 0]);
+    fixture.succeed("2");
     let counts = r#"{"total":2,"added":2,"unfinished":0,"completed":2,"failed":0,"cancelled":0,"expired":0}"#;
-    assert_eq!((bench.view().result, bench.tally()), (Some(counts.into()), [0, 2, 0]));
-    assert_eq!(reason(bench.retry("a")), SavedRefusal::IsBatch);
+    assert_eq!((fixture.view().result, fixture.tally()), (Some(counts.into()), [0, 2, 0]));
+    assert_eq!(reason(fixture.retry("a")), SavedRefusal::IsBatch);
     assert_eq!(batch(0).state_of("a"), Completed);
 }
 
 #[test]
 fn a_batch_stays_failed_until_it_is_retried() {
-    let mut bench = batch(1);
-    bench.fail_child();
-    bench.retry("c0").unwrap();
-    bench.succeed("1");
-    assert_eq!(bench.state_of("a"), Failed);
-    bench.retry("a").unwrap();
-    assert_eq!(bench.state_of("a"), Completed);
+    let mut fixture = batch(1);
+    fixture.fail_child();
+    fixture.retry("c0").unwrap();
+    fixture.succeed("1");
+    assert_eq!(fixture.state_of("a"), Failed);
+    fixture.retry("a").unwrap();
+    assert_eq!(fixture.state_of("a"), Completed);
 }
 
 #[test]
 fn a_repeated_batch_adds_nothing_while_its_id_is_known() {
-    let mut bench = batch(1);
-    assert_eq!(bench.refusal(of_batch(2, 0..2).into()), SavedRefusal::OtherItems);
-    assert!(matches!(bench.add(job("a")), Err(Rejection::JobIdConflict { .. })));
-    bench.succeed("1");
-    bench.catch_up(HOUR_MS);
-    assert!(bench.has_no_sets());
-    assert_eq!((bench.added(of_batch(1, 0..1)), bench.state.totals().total), (1, 0));
-    let (mut bench, _) = holding();
-    assert!(matches!(bench.run(of_batch(1, 0..1).into()), Err(Rejection::JobIdConflict { .. })));
+    let mut fixture = batch(1);
+    assert_eq!(fixture.refusal(of_batch(2, 0..2).into()), SavedRefusal::OtherItems);
+    assert!(matches!(fixture.add(job("a")), Err(Rejection::JobIdConflict { .. })));
+    fixture.succeed("1");
+    fixture.catch_up(HOUR_MS);
+    assert!(fixture.has_no_sets());
+    assert_eq!((fixture.added(of_batch(1, 0..1)), fixture.state.totals().total), (1, 0));
+    let (mut fixture, _) = holding();
+    assert!(matches!(fixture.run(of_batch(1, 0..1).into()), Err(Rejection::JobIdConflict { .. })));
 }
 
 #[test]
 fn an_abandoned_batch_fails_an_hour_after_its_last_child_and_can_continue() {
-    let mut bench = empty(600);
-    bench.added(of_batch(2, 0..1));
-    bench.pass(2 * HOUR_MS);
-    bench.succeed("1");
-    bench.pass(HOUR_MS - 1);
-    assert_eq!(bench.state_of("a"), Scheduled);
-    bench.pass(1);
-    assert_eq!(bench.refusal(of_batch(2, 1..2).into()), SavedRefusal::BatchEnded);
-    bench.retry("a").unwrap();
-    bench.added(of_batch(2, 0..2));
-    bench.succeed("2");
-    assert_eq!(bench.state_of("a"), Completed);
+    let mut fixture = empty(600);
+    fixture.added(of_batch(2, 0..1));
+    fixture.pass(2 * HOUR_MS);
+    fixture.succeed("1");
+    fixture.pass(HOUR_MS - 1);
+    assert_eq!(fixture.state_of("a"), Scheduled);
+    fixture.pass(1);
+    assert_eq!(fixture.refusal(of_batch(2, 1..2).into()), SavedRefusal::BatchEnded);
+    fixture.retry("a").unwrap();
+    fixture.added(of_batch(2, 0..2));
+    fixture.succeed("2");
+    assert_eq!(fixture.state_of("a"), Completed);
 }
 
 #[test]
 fn a_sweep_takes_a_step_per_row_and_survives_a_snapshot() {
-    let mut bench = empty(2);
-    bench.added(of_batch(6, 0..6));
-    bench.add(callback("clean", OnDependencyFailure::Run)).unwrap();
-    bench.run_all([cancel()]);
+    let mut fixture = empty(2);
+    fixture.added(of_batch(6, 0..6));
+    fixture.add(callback("clean", OnDependencyFailure::Run)).unwrap();
+    fixture.run_all([cancel()]);
     for cancelled in [2, 4, 6] {
-        assert_eq!((bench.tally()[2], bench.state_of("clean")), (cancelled, Blocked));
-        let restored = State::restore(bench.state.freeze().records().map(Ok::<_, Infallible>));
-        assert_eq!(restored.unwrap(), bench.state);
-        bench.pass(0);
+        assert_eq!((fixture.tally()[2], fixture.state_of("clean")), (cancelled, Blocked));
+        let restored = State::restore(fixture.state.freeze().records().map(Ok::<_, Infallible>));
+        assert_eq!(restored.unwrap(), fixture.state);
+        fixture.pass(0);
     }
-    assert_eq!(bench.state_of("clean"), Pending);
+    assert_eq!(fixture.state_of("clean"), Pending);
 }
 
 #[test]
 fn the_results_of_a_set_share_one_budget() {
-    let mut bench = batch(5);
+    let mut fixture = batch(5);
     let large = Bytes::from(vec![b'7'; 100 << 20]);
     for result in ["1".into(), large.clone(), large.clone(), large, "2".into()] {
-        bench.succeed(result);
+        fixture.succeed(result);
     }
-    let omitted = |bench: &Fixture| bench.rows().iter().map(|it| it.is_omitted).collect::<Vec<_>>();
-    assert_eq!(omitted(&bench), [false; 5], "the child still has its result");
-    bench.add(callback("report", OnDependencyFailure::Fail)).unwrap();
-    bench.catch_up(HOUR_MS);
-    assert_eq!(omitted(&bench), [false, false, false, true, false]);
+    let omitted =
+        |fixture: &Fixture| fixture.rows().iter().map(|row| row.is_omitted).collect::<Vec<_>>();
+    assert_eq!(omitted(&fixture), [false; 5], "the child still has its result");
+    fixture.add(callback("report", OnDependencyFailure::Fail)).unwrap();
+    fixture.catch_up(HOUR_MS);
+    assert_eq!(omitted(&fixture), [false, false, false, true, false]);
 }
 
 #[test]
 fn a_shortage_postpones_new_parents_while_others_wait_for_children() {
-    let mut bench = empty(600);
+    let mut fixture = empty(600);
     for number in 0..8 {
-        bench.run_all([Command::SetShortage(true)]);
-        bench.add(job(&format!("p{number}"))).unwrap();
-        let grant = bench.claim_in("default");
-        assert_eq!(bench.state.postponement_ms(&grant.job), None);
-        bench.gather(&grant, &format!("c{number}-"), 1);
+        fixture.run_all([Command::SetShortage(true)]);
+        fixture.add(job(&format!("p{number}"))).unwrap();
+        let grant = fixture.claim_in("default");
+        assert_eq!(fixture.state.postponement_ms(&grant.job), None);
+        fixture.gather(&grant, &format!("c{number}-"), 1);
     }
-    bench.add(job("a")).unwrap();
-    bench.add(job_in("other", "default", "mail", 50)).unwrap();
-    let is_postponed = |bench: &Fixture, id| bench.state.postponement_ms(&id_of(id)).is_some();
-    assert_eq!(["a", "other", "p0"].map(|id| is_postponed(&bench, id)), [true, false, false]);
+    fixture.add(job("a")).unwrap();
+    fixture.add(job_in("other", "default", "mail", 50)).unwrap();
+    let is_postponed = |fixture: &Fixture, id| fixture.state.postponement_ms(&id_of(id)).is_some();
+    assert_eq!(["a", "other", "p0"].map(|id| is_postponed(&fixture, id)), [true, false, false]);
     let (mut delay_ms, mut age_ms) = (0, 0);
     for _ in 0..60 {
-        let holding = held(&bench.claim_in("default"));
-        delay_ms = delay_ms.max(bench.state.postponement_ms(&holding.job).unwrap());
+        let lease = held(&fixture.claim_in("default"));
+        delay_ms = delay_ms.max(fixture.state.postponement_ms(&lease.job).unwrap());
         assert!(delay_ms <= 2000 + age_ms / 2, "{delay_ms} after {age_ms}");
         age_ms += delay_ms;
-        bench.run_all([ReleaseWithDetails::undelivered(holding, delay_ms).command()]);
-        bench.pass(delay_ms);
+        fixture.run_all([ReleaseWithDetails::undelivered(lease, delay_ms).command()]);
+        fixture.pass(delay_ms);
     }
     assert!((300_000..=601_000).contains(&delay_ms), "{delay_ms}");
-    bench.succeed("1");
-    assert!(!is_postponed(&bench, "a"));
+    fixture.succeed("1");
+    assert!(!is_postponed(&fixture, "a"));
 }
 
 #[test]
 fn a_parent_with_rejected_pages_backs_off_without_ageing() {
-    let mut bench = empty(600);
-    bench.configure("default", |it| it.retries.max_age_ms = Patch::Set(10_000));
-    bench.add(job("a")).unwrap();
-    let mut grant = bench.claim();
-    bench.added(of_holder(&grant, "c", 2, 0..1));
+    let mut fixture = empty(600);
+    fixture.configure("default", |configure| configure.retries.max_age_ms = Patch::Set(10_000));
+    fixture.add(job("a")).unwrap();
+    let mut grant = fixture.claim();
+    fixture.added(of_holder(&grant, "c", 2, 0..1));
     for delay_ms in [5000, 5000, 5000, 7500, 11_250] {
-        bench.run_all([Command::Release(Release { holding: held(&grant), delay_ms: 5000 })]);
-        assert_eq!(bench.view().run_at, Some(bench.stamp.wall.after(delay_ms)));
-        bench.pass(delay_ms);
-        grant = bench.claim_in("default");
+        fixture.run_all([Command::Release(Release { lease: held(&grant), delay_ms: 5000 })]);
+        assert_eq!(fixture.view().run_at, Some(fixture.stamp.wall.after(delay_ms)));
+        fixture.pass(delay_ms);
+        grant = fixture.claim_in("default");
     }
 }
 
 #[test]
 fn a_row_keeps_a_short_error_in_a_shortage() {
-    let mut bench = batch(1);
-    bench.run_all([Command::SetShortage(true)]);
-    bench.fail_child();
-    assert_eq!(bench.rows()[0].error, Some("é".repeat(32)));
+    let mut fixture = batch(1);
+    fixture.run_all([Command::SetShortage(true)]);
+    fixture.fail_child();
+    assert_eq!(fixture.rows()[0].error, Some("é".repeat(32)));
 }
 
 #[test]
 fn a_damaged_snapshot_of_a_set_is_refused() {
-    let mut bench = waiting(2);
-    bench.succeed("1");
-    let records: Vec<_> = bench.state.freeze().records().collect();
-    let is_of_set = |it: &Record| matches!(it, Record::Family(..) | Record::ChildRow(..));
+    let mut fixture = waiting(2);
+    fixture.succeed("1");
+    let records: Vec<_> = fixture.state.freeze().records().collect();
+    let is_of_set = |record: &Record| matches!(record, Record::Family(..) | Record::ChildRow(..));
     for lost in (0..records.len()).filter(|position| is_of_set(&records[*position])) {
         let mut records = records.clone();
         records.remove(lost);

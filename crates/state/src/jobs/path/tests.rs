@@ -30,7 +30,7 @@ fn only_attempt(text: &str) -> NextCall {
 fn asking(grant: &Grant, steps: &[&str], next: NextCall) -> Proceed {
     let called = steps.iter().map(|step| (OutcomeKind::Step, name(step))).collect();
     let report = Some(RunReport { called, changed: Vec::new() });
-    Proceed { holding: held(grant), next, report, keeps_lease: false }
+    Proceed { lease: held(grant), next, report, keeps_lease: false }
 }
 
 impl From<Proceed> for Command {
@@ -45,7 +45,7 @@ fn stopped_at(missed: &str) -> Verdict {
 
 fn outcome(grant: &Grant, step: &str) -> Command {
     let target = SaveTarget::WorkflowStep(name(step));
-    Command::Save(Box::new(Save { holding: held(grant), target, value: "1".into() }))
+    Command::Save(Box::new(Save { lease: held(grant), target, value: "1".into() }))
 }
 
 fn error(grant: &Grant, step: &str, is_final: bool) -> Command {
@@ -57,7 +57,7 @@ fn error(grant: &Grant, step: &str, is_final: bool) -> Command {
         retry_in_ms: None,
     };
     let target = SaveTarget::StepError(failure);
-    Command::Save(Box::new(Save { holding: held(grant), target, value: "no".into() }))
+    Command::Save(Box::new(Save { lease: held(grant), target, value: "no".into() }))
 }
 
 fn unhandled(grant: &Grant, step: &str) -> Command {
@@ -66,8 +66,8 @@ fn unhandled(grant: &Grant, step: &str) -> Command {
 
 /// Without topics, it is a sleep, or the wait of a worker of release 0.7.
 fn receive(grant: &Grant, wait: &str, topics: &[&str], timeout_ms: u64) -> WorkflowWait {
-    let (holding, name, topics) = (held(grant), name(wait), topics.iter().map(|it| name(it)));
-    let wait = Wait { holding, name, timeout_ms, is_sleep: false, keeps_lease: false };
+    let (lease, name, topics) = (held(grant), name(wait), topics.iter().map(|topic| name(topic)));
+    let wait = Wait { lease, name, timeout_ms, is_sleep: false, keeps_lease: false };
     WorkflowWait { wait, topics: topics.collect(), closes: false, wake_in_ms: None }
 }
 
@@ -79,14 +79,19 @@ fn sleep(grant: &Grant, wait: &str, timeout_ms: u64) -> WorkflowWait {
 
 impl From<WorkflowWait> for Command {
     fn from(wait: WorkflowWait) -> Self {
-        Self::WaitWith(Box::new(wait))
+        Self::WorkflowWait(Box::new(wait))
     }
 }
 
 /// The value is the message's key, too.
 fn send(topic: &str, value: &str) -> Command {
     let (job, topic) = (id_of("a"), name(topic));
-    Command::Send(Box::new(SendMessage { job, topic, value: value.into(), key: value.into() }))
+    Command::SendMessage(Box::new(SendMessage {
+        job,
+        topic,
+        value: value.into(),
+        key: value.into(),
+    }))
 }
 
 /// Creates a set with one child, in a queue that nobody serves.
@@ -99,15 +104,15 @@ fn child_set(grant: &Grant, set: &str) -> Command {
         total: 1,
         digest: None,
         offset: 0,
-        add: AddWithConditions { jobs, conditions: Vec::new(), private: [].into() },
+        add: AddWithConditions { jobs, conditions: Vec::new(), private_queues: [].into() },
     }))
 }
 
 fn running_on(version: Version, edit: impl FnOnce(&mut ConfigureQueue)) -> (Fixture, Grant) {
-    let mut bench = Fixture::resuming(|queue, _, _| edit(queue));
-    bench.run_all([Command::Switch(version)]);
-    let grant = bench.claim();
-    (bench, grant)
+    let mut fixture = Fixture::resuming(|queue, _, _| edit(queue));
+    fixture.run_all([Command::SwitchVersion(version)]);
+    let grant = fixture.claim();
+    (fixture, grant)
 }
 
 fn running() -> (Fixture, Grant) {
@@ -116,10 +121,10 @@ fn running() -> (Fixture, Grant) {
 
 /// A state in which the job has saved `charge`, and was stopped once for missing it.
 fn stopped(edit: impl FnOnce(&mut ConfigureQueue)) -> Fixture {
-    let (mut bench, grant) = running_on(Version::TENTH, edit);
-    bench.run_all([outcome(&grant, "charge")]);
-    assert_eq!(bench.verdict(asking(&grant, &[], next_step("ship"))), stopped_at("charge"));
-    bench
+    let (mut fixture, grant) = running_on(Version::TENTH, edit);
+    fixture.run_all([outcome(&grant, "charge")]);
+    assert_eq!(fixture.verdict(asking(&grant, &[], next_step("ship"))), stopped_at("charge"));
+    fixture
 }
 
 fn with_dead_letters(queue: &mut ConfigureQueue) {
@@ -177,49 +182,49 @@ fn a_run_that_misses_anything_with_an_effect_is_stopped() {
     ];
     for effect in effects {
         for next in [next_step("new"), NextCall::Wait(name("new")), NextCall::End] {
-            let (mut bench, grant) = running();
-            bench.run_all(effect(&grant));
-            let grant = bench.next_run(&grant);
-            assert_eq!(bench.verdict(asking(&grant, &[], next)), stopped_at("x"));
-            assert!(!bench.started_steps().contains(&"new".into()));
+            let (mut fixture, grant) = running();
+            fixture.run_all(effect(&grant));
+            let grant = fixture.next_run(&grant);
+            assert_eq!(fixture.verdict(asking(&grant, &[], next)), stopped_at("x"));
+            assert!(!fixture.started_steps().contains(&"new".into()));
         }
     }
 }
 
 #[test]
 fn a_run_may_miss_sleeps_timeouts_and_open_waits() {
-    let (mut bench, grant) = running();
-    bench.run_all([sleep(&grant, "woken", HOUR_MS).into(), signal("woken", "null")]);
-    let grant = bench.claim();
+    let (mut fixture, grant) = running();
+    fixture.run_all([sleep(&grant, "woken", HOUR_MS).into(), signal("woken", "null")]);
+    let grant = fixture.claim();
     let mut open = receive(&grant, "open", &["t"], HOUR_MS);
     open.wait.keeps_lease = true;
     let ended =
         [sleep(&grant, "woken", 0), sleep(&grant, "over", 0), receive(&grant, "late", &["t"], 0)];
-    bench.run_all(ended.into_iter().chain([open]).map(Command::from));
-    assert_eq!(bench.verdict(asking(&grant, &[], NextCall::End)), CAUGHT_UP);
+    fixture.run_all(ended.into_iter().chain([open]).map(Command::from));
+    assert_eq!(fixture.verdict(asking(&grant, &[], NextCall::End)), CAUGHT_UP);
 }
 
 #[test]
 fn the_oldest_missed_call_is_named_and_kinds_have_their_own_names() {
-    let (mut bench, grant) = running();
-    bench.run_all([outcome(&grant, "c"), child_set(&grant, "b"), outcome(&grant, "a")]);
-    let rev = bench.rev();
+    let (mut fixture, grant) = running();
+    fixture.run_all([outcome(&grant, "c"), child_set(&grant, "b"), outcome(&grant, "a")]);
+    let rev = fixture.rev();
     for (called, missed) in [(&[][..], "c"), (&["c"], "b"), (&["a", "b", "c"], "b")] {
         let proceed = Proceed { keeps_lease: true, ..asking(&grant, called, next_step("new")) };
-        assert_eq!(bench.verdict(proceed), Verdict::Held(PathObstacle::Missed(name(missed))));
+        assert_eq!(fixture.verdict(proceed), Verdict::Held(PathObstacle::Missed(name(missed))));
     }
-    assert_eq!((bench.rev(), bench.saved().stop), (rev, None), "a held call changes nothing");
+    assert_eq!((fixture.rev(), fixture.saved().stop), (rev, None), "a held call changes nothing");
 }
 
 #[test]
 fn a_run_that_is_behind_may_make_begun_and_changed_calls() {
-    let (mut bench, grant) = running();
-    bench.run_all([
+    let (mut fixture, grant) = running();
+    fixture.run_all([
         outcome(&grant, "charge"),
         asking(&grant, &["charge"], next_step("ship")).into(),
     ]);
-    let grant = bench.next_run(&grant);
-    assert_eq!(bench.verdict(asking(&grant, &[], next_step("ship"))), BEHIND);
+    let grant = fixture.next_run(&grant);
+    assert_eq!(fixture.verdict(asking(&grant, &[], next_step("ship"))), BEHIND);
 
     let held = Verdict::Held(PathObstacle::Missed(name("charge")));
     for (pattern, verdict) in [
@@ -232,41 +237,41 @@ fn a_run_that_is_behind_may_make_begun_and_changed_calls() {
         let mut proceed = asking(&grant, &[], NextCall::Wait(name("audit-1")));
         proceed.keeps_lease = true;
         proceed.report.as_mut().unwrap().changed.push(name(pattern));
-        assert_eq!(bench.verdict(proceed), verdict, "{pattern}");
+        assert_eq!(fixture.verdict(proceed), verdict, "{pattern}");
     }
 }
 
 #[test]
 fn a_run_doesnt_miss_the_steps_that_its_other_branches_start() {
-    let (mut bench, grant) = running();
+    let (mut fixture, grant) = running();
     for step in ["left", "right"] {
-        assert_eq!(bench.verdict(asking(&grant, &[], next_step(step))), CAUGHT_UP);
+        assert_eq!(fixture.verdict(asking(&grant, &[], next_step(step))), CAUGHT_UP);
     }
-    let grant = bench.next_run(&grant);
-    bench.run_all([asking(&grant, &[], next_step("left")).into()]);
-    assert_eq!(bench.started_steps(), ["right", "left"]);
+    let grant = fixture.next_run(&grant);
+    fixture.run_all([asking(&grant, &[], next_step("left")).into()]);
+    assert_eq!(fixture.started_steps(), ["right", "left"]);
 }
 
 #[test]
 fn an_outcome_replaces_a_start_and_a_start_keeps_an_error() {
-    let (mut bench, grant) = running();
+    let (mut fixture, grant) = running();
     let start = |step| Proceed { report: None, ..asking(&grant, &[], next_step(step)) }.into();
-    bench.run_all([start("x"), start("y"), outcome(&grant, "x"), error(&grant, "y", false)]);
-    let rev = bench.rev();
-    bench.run_all([start("x"), start("y")]);
-    assert_eq!((bench.rev(), bench.started_steps().len()), (rev, 0));
-    assert_eq!(bench.saved().errors().count(), 1);
+    fixture.run_all([start("x"), start("y"), outcome(&grant, "x"), error(&grant, "y", false)]);
+    let rev = fixture.rev();
+    fixture.run_all([start("x"), start("y")]);
+    assert_eq!((fixture.rev(), fixture.started_steps().len()), (rev, 0));
+    assert_eq!(fixture.saved().errors().count(), 1);
 }
 
 #[test]
 fn a_start_is_no_progress_but_the_job_is_no_longer_blank() {
-    let (mut bench, grant) = running();
+    let (mut fixture, grant) = running();
     assert!(grant.is_blank.0);
-    bench.run_all([asking(&grant, &[], next_step("ship")).into()]);
-    bench.pass(LEASE_MS_DEFAULT);
-    assert_eq!(bench.view().attempts_used, 1);
-    bench.pass(HOUR_MS);
-    assert!(!bench.claim().is_blank.0);
+    fixture.run_all([asking(&grant, &[], next_step("ship")).into()]);
+    fixture.pass(LEASE_MS_DEFAULT);
+    assert_eq!(fixture.view().attempts_used, 1);
+    fixture.pass(HOUR_MS);
+    assert!(!fixture.claim().is_blank.0);
     assert!(!running_on(Version::NINTH, |_| ()).1.is_blank.0);
 }
 
@@ -279,58 +284,58 @@ fn a_grant_is_still_blank_after_another_server_has_sent_it() {
 
 #[test]
 fn an_interrupted_step_with_one_attempt_fails_its_job_until_a_retry() {
-    let (mut bench, grant) = running();
+    let (mut fixture, grant) = running();
     for _ in ["the call", "its repeat"] {
-        assert_eq!(bench.verdict(asking(&grant, &[], only_attempt("ship"))), CAUGHT_UP);
+        assert_eq!(fixture.verdict(asking(&grant, &[], only_attempt("ship"))), CAUGHT_UP);
     }
-    bench.run_all([unhandled(&grant, "ship")]);
-    let grant = bench.next_run(&grant);
-    bench.reload();
+    fixture.run_all([unhandled(&grant, "ship")]);
+    let grant = fixture.next_run(&grant);
+    fixture.reload();
 
     let proceed = asking(&grant, &[], only_attempt("ship"));
     let obstacle = PathObstacle::Interrupted(name("ship"));
     let patient = Proceed { keeps_lease: true, ..proceed.clone() };
-    assert_eq!(bench.verdict(patient), Verdict::Held(obstacle.clone()));
-    assert_eq!(bench.verdict(proceed.clone()), Verdict::Stopped(obstacle));
-    assert_eq!(bench.run(proceed.into()), Ok(CommandReply::Failed(Duplicate)));
-    assert_eq!(bench.state_of("a"), Failed);
-    assert!(bench.view().error.unwrap().starts_with("step ship was interrupted"));
+    assert_eq!(fixture.verdict(patient), Verdict::Held(obstacle.clone()));
+    assert_eq!(fixture.verdict(proceed.clone()), Verdict::Stopped(obstacle));
+    assert_eq!(fixture.run(proceed.into()), Ok(CommandReply::Failed(Duplicate)));
+    assert_eq!(fixture.state_of("a"), Failed);
+    assert!(fixture.view().error.unwrap().starts_with("step ship was interrupted"));
 
-    let grant = bench.retry_and_claim();
-    assert_eq!(bench.verdict(asking(&grant, &[], only_attempt("ship"))), BEHIND);
+    let grant = fixture.retry_and_claim();
+    assert_eq!(fixture.verdict(asking(&grant, &[], only_attempt("ship"))), BEHIND);
 }
 
 #[test]
 fn a_step_without_its_own_limit_has_the_attempts_of_its_job() {
     for (attempts, is_allowed) in [(1, false), (2, true)] {
-        let (mut bench, grant) =
+        let (mut fixture, grant) =
             running_on(Version::TENTH, |queue| queue.set.max_attempts = Patch::Set(attempts));
-        bench.run_all([asking(&grant, &[], next_step("ship")).into()]);
-        let grant = bench.next_run(&grant);
-        assert_eq!(bench.verdict(asking(&grant, &[], next_step("ship"))) == BEHIND, is_allowed);
+        fixture.run_all([asking(&grant, &[], next_step("ship")).into()]);
+        let grant = fixture.next_run(&grant);
+        assert_eq!(fixture.verdict(asking(&grant, &[], next_step("ship"))) == BEHIND, is_allowed);
     }
 }
 
 #[test]
 fn a_stopped_job_backs_off_and_neither_ages_nor_uses_attempts() {
-    let mut bench = stopped(|queue| {
+    let mut fixture = stopped(|queue| {
         with_dead_letters(queue);
         queue.retries.max_age_ms = Patch::Set(100);
     });
-    let since = bench.stamp.wall;
+    let since = fixture.stamp.wall;
     for runs in 1..12 {
         let expected_ms = (1_000_u64 << (runs - 1)).min(300_000);
-        assert!(bench.delay_ms().abs_diff(expected_ms) <= expected_ms / 5, "run {runs}");
-        bench.pass(bench.delay_ms());
-        let grant = bench.claim();
+        assert!(fixture.delay_ms().abs_diff(expected_ms) <= expected_ms / 5, "run {runs}");
+        fixture.pass(fixture.delay_ms());
+        let grant = fixture.claim();
         let proceed = asking(&grant, &[], NextCall::End);
-        assert_eq!((grant.attempt, bench.verdict(proceed.clone())), (1, stopped_at("charge")));
-        assert_eq!(bench.run(proceed.into()), Ok(CommandReply::Released(Duplicate)));
-        bench.reload();
+        assert_eq!((grant.attempt, fixture.verdict(proceed.clone())), (1, stopped_at("charge")));
+        assert_eq!(fixture.run(proceed.into()), Ok(CommandReply::Released(Duplicate)));
+        fixture.reload();
     }
     let stop = Stop { missed: name("charge"), call: None, since, runs: 12 };
     let listed = StoppedJob { job: id_of("a"), queue: NAME_DEFAULT.parse().unwrap(), stop };
-    assert_eq!(bench.state.stopped_jobs(5), (1, vec![listed]));
+    assert_eq!(fixture.state.stopped_jobs(5), (1, vec![listed]));
 }
 
 #[test]
@@ -339,139 +344,144 @@ fn a_stop_lasts_until_the_job_goes_on_or_ends() {
         |grant| asking(grant, &["charge"], NextCall::End).into(),
         |grant| outcome(grant, "other"),
         |grant| sleep(grant, "nap", HOUR_MS).into(),
-        |grant| Command::Fail(Fail { holding: held(grant), error: None, retry: Retry::Never }),
+        |grant| Command::Fail(Fail { lease: held(grant), error: None, retry: Retry::Never }),
         |_| cancel(),
     ];
     for end in ends {
-        let mut bench = stopped(with_dead_letters);
-        let grant = bench.retry_and_claim();
-        let grant = bench.next_run(&grant);
-        assert!(bench.saved().stop.is_some());
-        bench.run_all([end(&grant)]);
-        assert_eq!(bench.state.stopped_jobs(1), (0, Vec::new()));
-        bench.reload();
+        let mut fixture = stopped(with_dead_letters);
+        let grant = fixture.retry_and_claim();
+        let grant = fixture.next_run(&grant);
+        assert!(fixture.saved().stop.is_some());
+        fixture.run_all([end(&grant)]);
+        assert_eq!(fixture.state.stopped_jobs(1), (0, Vec::new()));
+        fixture.reload();
     }
 }
 
 #[test]
 fn a_plain_retry_only_wakes_a_stopped_job() {
-    let mut bench = stopped(|_| ());
-    assert!(matches!(bench.retry_from(None), Err(Rejection::WrongState { .. })));
-    assert_eq!(bench.state.can_retry(&id_of("a"), Dependencies::Await), Ok(()));
-    let grant = bench.retry_and_claim();
-    bench.act(Action::RetryJob(id_of("a"))).unwrap();
-    assert_eq!(bench.state.check_lease(&held(&grant)), Ok(()));
+    let mut fixture = stopped(|_| ());
+    assert!(matches!(fixture.retry_from(None), Err(Rejection::WrongState { .. })));
+    assert_eq!(fixture.state.can_retry(&id_of("a"), Dependencies::Await), Ok(()));
+    let grant = fixture.retry_and_claim();
+    fixture.act(Action::RetryJob(id_of("a"))).unwrap();
+    assert_eq!(fixture.state.check_lease(&held(&grant)), Ok(()));
 }
 
 #[test]
 fn a_cancelled_job_keeps_a_users_delay_but_not_the_backoff_of_its_stop() {
     for (delay, state) in [(None, Pending), (Some(Delay::For(HOUR_MS)), Scheduled)] {
-        let mut bench = stopped(|_| ());
-        bench.change(JobChange { delay, ..JobChange::default() }).unwrap();
-        bench.run_all([cancel()]);
-        bench.retry_from(None).unwrap();
-        assert_eq!(bench.state_of("a"), state);
-        bench.reload();
+        let mut fixture = stopped(|_| ());
+        fixture.change(JobChange { delay, ..JobChange::default() }).unwrap();
+        fixture.run_all([cancel()]);
+        fixture.retry_from(None).unwrap();
+        assert_eq!(fixture.state_of("a"), state);
+        fixture.reload();
     }
 }
 
 #[test]
 fn a_step_whose_error_a_retry_forgets_stays_on_the_path_from_version_10_on() {
     for (version, verdict) in [(Version::NINTH, CAUGHT_UP), (Version::TENTH, stopped_at("ship"))] {
-        let (mut bench, grant) = running_on(version, |_| ());
-        bench.run_all([error(&grant, "ship", true), unhandled(&grant, "ship")]);
-        bench.fail(&grant, Retry::Never).unwrap();
-        let grant = bench.retry_and_claim();
-        bench.run_all([Command::Switch(Version::TENTH)]);
-        assert_eq!(bench.verdict(asking(&grant, &[], next_step("refund"))), verdict);
+        let (mut fixture, grant) = running_on(version, |_| ());
+        fixture.run_all([error(&grant, "ship", true), unhandled(&grant, "ship")]);
+        fixture.fail(&grant, Retry::Never).unwrap();
+        let grant = fixture.retry_and_claim();
+        fixture.run_all([Command::SwitchVersion(Version::TENTH)]);
+        assert_eq!(fixture.verdict(asking(&grant, &[], next_step("refund"))), verdict);
     }
 }
 
 #[test]
 fn the_calls_after_a_retried_failure_are_neither_required_nor_begun() {
-    let (mut bench, grant) = running();
-    bench.run_all([error(&grant, "ship", true), error(&grant, "refund", false)]);
-    bench.fail(&grant, Retry::Never).unwrap();
+    let (mut fixture, grant) = running();
+    fixture.run_all([error(&grant, "ship", true), error(&grant, "refund", false)]);
+    fixture.fail(&grant, Retry::Never).unwrap();
     let (job, names) = (id_of("a"), vec![name("ship")]);
-    bench.act(Action::RetryOnly { job, names, dependencies: Dependencies::Await }).unwrap();
-    let grant = bench.claim();
-    assert_eq!(bench.verdict(asking(&grant, &["ship"], NextCall::End)), BEHIND);
-    assert_eq!(bench.verdict(asking(&grant, &[], next_step("refund"))), stopped_at("ship"));
+    fixture.act(Action::RetryOnly { job, names, dependencies: Dependencies::Await }).unwrap();
+    let grant = fixture.claim();
+    assert_eq!(fixture.verdict(asking(&grant, &["ship"], NextCall::End)), BEHIND);
+    assert_eq!(fixture.verdict(asking(&grant, &[], next_step("refund"))), stopped_at("ship"));
 }
 
 #[test]
 fn an_optional_step_is_required_again_once_a_run_has_replayed_it() {
-    let (mut bench, grant) = running();
-    bench.run_all([error(&grant, "mail", true), outcome(&grant, "alert"), outcome(&grant, "ship")]);
-    bench.fail(&grant, Retry::Never).unwrap();
+    let (mut fixture, grant) = running();
+    fixture.run_all([
+        error(&grant, "mail", true),
+        outcome(&grant, "alert"),
+        outcome(&grant, "ship"),
+    ]);
+    fixture.fail(&grant, Retry::Never).unwrap();
     let (job, names) = (id_of("a"), vec![name("mail")]);
-    bench.act(Action::RetryOnly { job, names, dependencies: Dependencies::Await }).unwrap();
-    let grant = bench.claim();
-    assert_eq!(bench.verdict(asking(&grant, &["mail", "ship"], next_step("bill"))), BEHIND);
+    fixture.act(Action::RetryOnly { job, names, dependencies: Dependencies::Await }).unwrap();
+    let grant = fixture.claim();
+    assert_eq!(fixture.verdict(asking(&grant, &["mail", "ship"], next_step("bill"))), BEHIND);
 
-    let grant = bench.next_run(&grant);
-    bench.reload();
+    let grant = fixture.next_run(&grant);
+    fixture.reload();
     let refund = asking(&grant, &["mail", "bill"], next_step("refund"));
-    assert_eq!(bench.verdict(refund), stopped_at("ship"));
+    assert_eq!(fixture.verdict(refund), stopped_at("ship"));
 }
 
 #[test]
 fn no_branch_goes_on_beside_an_interrupted_step_with_one_attempt() {
     for next in [next_step("refund"), NextCall::Wait(name("pause")), NextCall::End] {
-        let (mut bench, grant) = running();
-        bench.run_all([asking(&grant, &[], only_attempt("ship")).into()]);
-        let grant = bench.next_run(&grant);
+        let (mut fixture, grant) = running();
+        fixture.run_all([asking(&grant, &[], only_attempt("ship")).into()]);
+        let grant = fixture.next_run(&grant);
         let interrupted = Verdict::Stopped(PathObstacle::Interrupted(name("ship")));
-        assert_eq!(bench.verdict(asking(&grant, &["ship"], next)), interrupted);
+        assert_eq!(fixture.verdict(asking(&grant, &["ship"], next)), interrupted);
     }
 }
 
 #[test]
 fn a_step_with_one_attempt_may_snooze() {
-    let (mut bench, grant) = running();
-    let snooze = Command::Release(Release { holding: held(&grant), delay_ms: 1 });
-    bench.run_all([asking(&grant, &[], only_attempt("poll")).into(), snooze]);
-    bench.pass(1);
-    let grant = bench.claim();
-    assert_eq!(bench.verdict(asking(&grant, &["poll"], only_attempt("poll"))), CAUGHT_UP);
+    let (mut fixture, grant) = running();
+    let snooze = Command::Release(Release { lease: held(&grant), delay_ms: 1 });
+    fixture.run_all([asking(&grant, &[], only_attempt("poll")).into(), snooze]);
+    fixture.pass(1);
+    let grant = fixture.claim();
+    assert_eq!(fixture.verdict(asking(&grant, &["poll"], only_attempt("poll"))), CAUGHT_UP);
 }
 
 #[test]
 fn a_sleep_can_be_woken_in_every_round() {
-    let (mut bench, mut grant) = running();
+    let (mut fixture, mut grant) = running();
     for _ in 0..2 {
         let wake = Signal { job: id_of("a"), name: name("tick"), value: "null".into() };
-        bench.run_all([sleep(&grant, "tick", HOUR_MS).into(), Command::Signal(Box::new(wake))]);
-        assert_eq!(bench.state_of("a"), Pending);
+        fixture.run_all([sleep(&grant, "tick", HOUR_MS).into(), Command::Signal(Box::new(wake))]);
+        assert_eq!(fixture.state_of("a"), Pending);
 
-        grant = bench.claim();
-        let restart = Restart { holding: held(&grant), value: "1".into() };
-        bench.run_all([sleep(&grant, "tick", HOUR_MS).into(), Command::Restart(Box::new(restart))]);
-        grant = bench.claim();
+        grant = fixture.claim();
+        let restart = Restart { lease: held(&grant), value: "1".into() };
+        fixture
+            .run_all([sleep(&grant, "tick", HOUR_MS).into(), Command::Restart(Box::new(restart))]);
+        grant = fixture.claim();
     }
 }
 
 #[test]
 fn a_dead_letter_may_wait_and_end_but_starts_no_step() {
-    let (mut bench, grant) = running_on(Version::TENTH, with_dead_letters);
-    bench.run_all([outcome(&grant, "charge")]);
-    bench.fail(&grant, Retry::Never).unwrap();
-    let claim = Claim { queues: vec!["dead".parse().unwrap()], ..bench.fresh_claim() };
-    let grant = grant_in(&bench.claim_with(claim)[0]).clone();
+    let (mut fixture, grant) = running_on(Version::TENTH, with_dead_letters);
+    fixture.run_all([outcome(&grant, "charge")]);
+    fixture.fail(&grant, Retry::Never).unwrap();
+    let claim = Claim { queues: vec!["dead".parse().unwrap()], ..fixture.fresh_claim() };
+    let grant = grant_in(&fixture.claim_with(claim)[0]).clone();
     for next in [NextCall::Wait(name("x")), NextCall::End] {
-        assert_eq!(bench.verdict(asking(&grant, &[], next)), CAUGHT_UP);
+        assert_eq!(fixture.verdict(asking(&grant, &[], next)), CAUGHT_UP);
     }
     let step = asking(&grant, &["charge"], next_step("ship"));
-    assert_eq!(bench.refusal(step.into()), SavedRefusal::ReadOnly);
+    assert_eq!(fixture.refusal(step.into()), SavedRefusal::ReadOnly);
 }
 
 #[test]
 fn only_the_holder_proceeds_and_even_in_a_shortage() {
-    let (mut bench, grant) = running();
+    let (mut fixture, grant) = running();
     let proceed = Command::from(asking(&grant, &[], next_step("ship")));
-    bench.run_all([Command::SetShortage(true), within(NAME_DEFAULT, proceed.clone())]);
-    let foreign = bench.run(within("other", proceed.clone()));
+    fixture.run_all([Command::SetShortage(true), within(NAME_DEFAULT, proceed.clone())]);
+    let foreign = fixture.run(within("other", proceed.clone()));
     assert!(matches!(foreign, Err(Rejection::JobNotFound { .. })));
-    bench.pass(LEASE_MS_DEFAULT);
-    assert!(matches!(bench.run(proceed), Err(Rejection::StaleToken { .. })));
+    fixture.pass(LEASE_MS_DEFAULT);
+    assert!(matches!(fixture.run(proceed), Err(Rejection::StaleToken { .. })));
 }

@@ -7,26 +7,26 @@ use crate::{
     state::tests::{Fixture, grant_in, held, id_of, job, job_in},
 };
 
-fn watch(bench: &mut Fixture, command: Command) -> Vec<Transition> {
+fn watch(fixture: &mut Fixture, command: Command) -> Vec<Transition> {
     let (applied, seen) =
-        bench.state.apply_watched(Entry { stamp: bench.stamp, commands: vec![command] });
+        fixture.state.apply_watched(Entry { stamp: fixture.stamp, commands: vec![command] });
     assert!(applied.outcomes[0].result.is_ok(), "{applied:?}");
     seen
 }
 
-fn watch_time(bench: &mut Fixture, ms: u64) -> Vec<Transition> {
-    bench.stamp.clock.0 += ms;
-    bench.stamp.wall.0 += ms;
-    bench.state.apply_watched(Entry { stamp: bench.stamp, commands: vec![] }).1
+fn watch_time(fixture: &mut Fixture, ms: u64) -> Vec<Transition> {
+    fixture.stamp.clock.0 += ms;
+    fixture.stamp.wall.0 += ms;
+    fixture.state.apply_watched(Entry { stamp: fixture.stamp, commands: vec![] }).1
 }
 
-fn add(bench: &mut Fixture, job: NewJob) -> Vec<Transition> {
-    watch(bench, Command::Add(Add { jobs: vec![job] }))
+fn add(fixture: &mut Fixture, job: NewJob) -> Vec<Transition> {
+    watch(fixture, Command::Add(Add { jobs: vec![job] }))
 }
 
-fn operate(bench: &mut Fixture, action: Action) -> Vec<Transition> {
-    let request_id = RequestId::parse(&format!("r{}", bench.state.rev().0)).unwrap();
-    watch(bench, Command::Operate(Operation { request_id, action }))
+fn operate(fixture: &mut Fixture, action: Action) -> Vec<Transition> {
+    let request_id = RequestId::parse(&format!("r{}", fixture.state.rev().0)).unwrap();
+    watch(fixture, Command::Operate(Operation { request_id, action }))
 }
 
 fn kinds(seen: &[Transition]) -> Vec<TransitionKind> {
@@ -35,11 +35,11 @@ fn kinds(seen: &[Transition]) -> Vec<TransitionKind> {
 
 #[test]
 fn transitions_are_built_only_on_request() {
-    let mut bench = Fixture::new();
-    bench.add(job("a")).unwrap();
-    assert_eq!(bench.state.watched, None);
-    assert_eq!(kinds(&add(&mut bench, job("b"))), [TransitionKind::Added]);
-    assert_eq!(bench.state.watched, None);
+    let mut fixture = Fixture::new();
+    fixture.add(job("a")).unwrap();
+    assert_eq!(fixture.state.transitions, None);
+    assert_eq!(kinds(&add(&mut fixture, job("b"))), [TransitionKind::Added]);
+    assert_eq!(fixture.state.transitions, None);
 }
 
 #[test]
@@ -55,26 +55,26 @@ fn watching_changes_nothing() {
 
 #[test]
 fn a_transition_names_the_job_its_state_the_revision_and_the_attempt() {
-    let mut bench = Fixture::new();
-    let seen = add(&mut bench, job_in("a", "mail", "send", 50));
+    let mut fixture = Fixture::new();
+    let seen = add(&mut fixture, job_in("a", "mail", "send", 50));
     let [added] = &seen[..] else { panic!("{seen:?}") };
     assert_eq!((added.job.as_str(), added.queue.as_str()), ("a", "mail"));
     assert_eq!((added.work_type.as_str(), added.state), ("send", JobState::Pending));
-    assert_eq!((added.rev, &added.attempt), (bench.state.rev(), &None));
-    let claim = Command::Claim(bench.fresh_claim());
-    let seen = watch(&mut bench, claim);
+    assert_eq!((added.rev, &added.attempt), (fixture.state.rev(), &None));
+    let claim = Command::Claim(fixture.fresh_claim());
+    let seen = watch(&mut fixture, claim);
     let [claimed] = &seen[..] else { panic!("{seen:?}") };
     assert_eq!((claimed.kind, claimed.state), (TransitionKind::Claimed, JobState::Claimed));
     let attempt = claimed.attempt.as_ref().unwrap();
     assert_eq!((attempt.number, attempt.token), (1, Token(claimed.rev.0)));
     assert_eq!((attempt.worker.as_str(), attempt.end), ("w1", None));
-    let holding = LeaseRef { job: id_of("a"), token: attempt.token };
-    let seen = watch(&mut bench, Command::Start(holding.clone()));
+    let lease = LeaseRef { job: id_of("a"), token: attempt.token };
+    let seen = watch(&mut fixture, Command::Start(lease.clone()));
     assert_eq!(kinds(&seen), [TransitionKind::Started]);
-    assert!(watch(&mut bench, Command::Start(holding.clone())).is_empty(), "not reported");
+    assert!(watch(&mut fixture, Command::Start(lease.clone())).is_empty(), "not reported");
     let seen = watch(
-        &mut bench,
-        Command::Complete(Complete { holding, result: None, then: vec![job("b")] }),
+        &mut fixture,
+        Command::Complete(Complete { lease, result: None, follow_ups: vec![job("b")] }),
     );
     assert_eq!(kinds(&seen), [TransitionKind::Completed, TransitionKind::Added]);
     assert_eq!(seen[0].attempt.as_ref().unwrap().end, Some(AttemptEnd::Completed));
@@ -83,38 +83,38 @@ fn a_transition_names_the_job_its_state_the_revision_and_the_attempt() {
 
 #[test]
 fn each_end_of_an_attempt_has_its_own_kind() {
-    let mut bench = Fixture::new();
-    bench.add(NewJob { max_attempts: Some(4), ..job("a") }).unwrap();
-    let grant = bench.claim();
-    let seen = watch(&mut bench, Command::Release(Release { holding: held(&grant), delay_ms: 0 }));
+    let mut fixture = Fixture::new();
+    fixture.add(NewJob { max_attempts: Some(4), ..job("a") }).unwrap();
+    let grant = fixture.claim();
+    let seen = watch(&mut fixture, Command::Release(Release { lease: held(&grant), delay_ms: 0 }));
     assert_eq!(kinds(&seen), [TransitionKind::Released]);
-    let grant = bench.claim();
-    let fail = |grant, retry| Command::Fail(Fail { holding: held(grant), error: None, retry });
-    let seen = watch(&mut bench, fail(&grant, Retry::After(1_000)));
+    let grant = fixture.claim();
+    let fail = |grant, retry| Command::Fail(Fail { lease: held(grant), error: None, retry });
+    let seen = watch(&mut fixture, fail(&grant, Retry::After(1_000)));
     assert_eq!(kinds(&seen), [TransitionKind::Retrying]);
     assert_eq!(seen[0].state, JobState::Scheduled);
-    assert_eq!(kinds(&watch_time(&mut bench, 1_000)), [TransitionKind::Pending]);
-    bench.claim();
-    let seen = watch_time(&mut bench, 1_000_000);
+    assert_eq!(kinds(&watch_time(&mut fixture, 1_000)), [TransitionKind::Pending]);
+    fixture.claim();
+    let seen = watch_time(&mut fixture, 1_000_000);
     assert_eq!(kinds(&seen), [TransitionKind::LeaseExpired]);
     assert_eq!(seen[0].attempt.as_ref().unwrap().end, Some(AttemptEnd::Expired));
-    let grant = bench.claim();
-    let seen = watch(&mut bench, fail(&grant, Retry::Never));
+    let grant = fixture.claim();
+    let seen = watch(&mut fixture, fail(&grant, Retry::Never));
     assert_eq!(kinds(&seen), [TransitionKind::Failed]);
-    let seen = operate(&mut bench, Action::RetryJob(id_of("a")));
+    let seen = operate(&mut fixture, Action::RetryJob(id_of("a")));
     assert_eq!((kinds(&seen), &seen[0].attempt), (vec![TransitionKind::Retried], &None));
 }
 
 #[test]
 fn end_of_a_session_is_reported_for_its_jobs() {
-    let mut bench = Fixture::new();
-    bench.add(job("a")).unwrap();
-    let mut claim = bench.fresh_claim();
+    let mut fixture = Fixture::new();
+    fixture.add(job("a")).unwrap();
+    let mut claim = fixture.fresh_claim();
     claim.session = Some(1);
-    bench.claim_with(claim.clone());
+    fixture.claim_with(claim.clone());
     claim.session = Some(2);
-    claim.request_id = bench.fresh_claim().request_id;
-    let seen = watch(&mut bench, Command::Claim(claim));
+    claim.request_id = fixture.fresh_claim().request_id;
+    let seen = watch(&mut fixture, Command::Claim(claim));
     assert_eq!(kinds(&seen)[0], TransitionKind::WorkerDown, "{seen:?}");
     assert_eq!(seen[0].attempt.as_ref().unwrap().end, Some(AttemptEnd::WorkerDown));
 }
@@ -122,57 +122,57 @@ fn end_of_a_session_is_reported_for_its_jobs() {
 #[test]
 fn dependant_becomes_pending_or_fails_with_its_dependency() {
     let after = |id: &str, on: &str| NewJob { depends_on: vec![id_of(on)], ..job(id) };
-    let mut bench = Fixture::new();
-    bench.add(job("a")).unwrap();
-    assert_eq!(add(&mut bench, after("b", "a"))[0].state, JobState::Blocked);
+    let mut fixture = Fixture::new();
+    fixture.add(job("a")).unwrap();
+    assert_eq!(add(&mut fixture, after("b", "a"))[0].state, JobState::Blocked);
     let late = NewJob { delay: Delay::For(5_000), ..after("c", "a") };
-    add(&mut bench, late);
-    let grant = bench.claim();
-    let complete = Complete { holding: held(&grant), result: None, then: vec![] };
-    let seen = watch(&mut bench, Command::Complete(complete));
+    add(&mut fixture, late);
+    let grant = fixture.claim();
+    let complete = Complete { lease: held(&grant), result: None, follow_ups: vec![] };
+    let seen = watch(&mut fixture, Command::Complete(complete));
     let expected = [TransitionKind::Completed, TransitionKind::Pending, TransitionKind::Scheduled];
     assert_eq!(kinds(&seen), expected);
-    let seen = watch(&mut bench, Command::Cancel(Cancel { job: id_of("b") }));
+    let seen = watch(&mut fixture, Command::Cancel(Cancel { job: id_of("b") }));
     assert_eq!((kinds(&seen), &seen[0].attempt), (vec![TransitionKind::Cancelled], &None));
-    let seen = add(&mut bench, after("d", "b"));
+    let seen = add(&mut fixture, after("d", "b"));
     assert_eq!(kinds(&seen), [TransitionKind::Added, TransitionKind::Failed]);
 }
 
 #[test]
 fn purged_jobs_are_reported_one_by_one_as_they_are_cleared() {
-    let mut bench = Fixture::new();
+    let mut fixture = Fixture::new();
     for id in ["a", "b"] {
-        bench.add(job(id)).unwrap();
+        fixture.add(job(id)).unwrap();
     }
-    bench.claim();
+    fixture.claim();
     let queue = QueueName::parse("default").unwrap();
-    let seen = operate(&mut bench, Action::PurgeQueue(queue.clone()));
+    let seen = operate(&mut fixture, Action::PurgeQueue(queue.clone()));
     assert_eq!(kinds(&seen), [TransitionKind::Cancelled; 2]);
-    assert!(seen.iter().all(|transition| transition.rev == bench.state.rev()));
+    assert!(seen.iter().all(|transition| transition.rev == fixture.state.rev()));
     let ends: Vec<_> =
         seen.iter().map(|seen| seen.attempt.as_ref().and_then(|attempt| attempt.end)).collect();
     assert_eq!(ends, [Some(AttemptEnd::Cancelled), None]);
     let retry = RetryJobs { queue, state: JobState::Cancelled, limit: 10 };
-    let seen = operate(&mut bench, Action::RetryJobs(retry));
+    let seen = operate(&mut fixture, Action::RetryJobs(retry));
     assert_eq!(kinds(&seen), [TransitionKind::Retried; 2]);
 }
 
 #[test]
 fn a_job_that_nobody_claims_in_time_expires() {
-    let mut bench = Fixture::new();
-    bench.add(NewJob { expires_in_ms: Some(500), ..job("a") }).unwrap();
-    assert_eq!(kinds(&watch_time(&mut bench, 500)), [TransitionKind::Expired]);
+    let mut fixture = Fixture::new();
+    fixture.add(NewJob { expires_in_ms: Some(500), ..job("a") }).unwrap();
+    assert_eq!(kinds(&watch_time(&mut fixture, 500)), [TransitionKind::Expired]);
 }
 
 #[test]
 fn repeats_and_rejections_are_not_reported() {
-    let mut bench = Fixture::new();
-    add(&mut bench, job("a"));
-    assert!(add(&mut bench, job("a")).is_empty());
-    let claim = bench.fresh_claim();
-    assert_eq!(watch(&mut bench, Command::Claim(claim.clone())).len(), 1);
-    assert!(watch(&mut bench, Command::Claim(claim.clone())).is_empty());
-    let Ok(CommandReply::Claimed(again)) = bench.run(Command::Claim(claim)) else {
+    let mut fixture = Fixture::new();
+    add(&mut fixture, job("a"));
+    assert!(add(&mut fixture, job("a")).is_empty());
+    let claim = fixture.fresh_claim();
+    assert_eq!(watch(&mut fixture, Command::Claim(claim.clone())).len(), 1);
+    assert!(watch(&mut fixture, Command::Claim(claim.clone())).is_empty());
+    let Ok(CommandReply::Claimed(again)) = fixture.run(Command::Claim(claim)) else {
         panic!("a claim")
     };
     assert!(matches!(again[0], ClaimedJob::Granted(_)), "{:?}", grant_in(&again[0]));

@@ -9,7 +9,7 @@ const FIRST: JobNumber = JobNumber(0);
 
 fn current() -> Fixture {
     let mut fixture = Fixture::new();
-    fixture.run(Command::Switch(Version(VERSION))).unwrap();
+    fixture.run(Command::SwitchVersion(Version(VERSION))).unwrap();
     fixture
 }
 
@@ -17,9 +17,9 @@ fn completed(new: NewJob, result: Option<Bytes>) -> Fixture {
     let mut fixture = current();
     fixture.add(new).unwrap();
     fixture.pass(300);
-    let holding = held(&fixture.claim());
+    let lease = held(&fixture.claim());
     fixture.pass(10_000);
-    fixture.run(Command::Complete(Complete { holding, result, then: Vec::new() })).unwrap();
+    fixture.run(Command::Complete(Complete { lease, result, follow_ups: Vec::new() })).unwrap();
     fixture
 }
 
@@ -42,15 +42,15 @@ fn a_completed_job_is_packed_with_its_payload_tags_and_result() {
         let fixture = completed(new.clone(), Some(result.clone()));
         assert!(is_packed(&fixture));
 
-        let job = fixture.state.job_numbered(FIRST);
+        let job = fixture.state.job_by_number(FIRST);
         assert!(job.payload.is_same(&new.payload.bytes));
         assert_eq!(job.tags_as_map(), new.tags);
-        assert_eq!(job.report().unwrap().result, Some(result));
+        assert_eq!(job.output().unwrap().result, Some(result));
 
         let stored = fixture.state.jobs.stored(FIRST).unwrap().stored_payload();
         assert_eq!(stored.is_some(), payload_bytes >= crate::STORED_MIN);
 
-        let packed = PackableJob::of(&job).unwrap().pack();
+        let packed = PackableJob::from_job(&job).unwrap().pack();
         assert_eq!(packed.tag("user"), Some(new.tags["user"].as_str()));
         assert_eq!(packed.tag("other"), None);
     }
@@ -59,11 +59,11 @@ fn a_completed_job_is_packed_with_its_payload_tags_and_result() {
 #[test]
 fn times_may_go_back_and_numbers_may_be_large() {
     let fixture = completed(job("a"), None);
-    let mut job = Job::clone(&fixture.state.job_numbered(FIRST));
+    let mut job = Job::clone(&fixture.state.job_by_number(FIRST));
     for number in [0, 255, 256, 1 << 53, u64::MAX] {
         job.added_at = WallMs(number);
         job.attempts[0].token = Token(number);
-        let packed = PackableJob::of(&job).unwrap().pack();
+        let packed = PackableJob::from_job(&job).unwrap().pack();
         assert_eq!(packed.added_at(), job.added_at);
         assert_eq!(packed.unpack(FIRST), job);
     }

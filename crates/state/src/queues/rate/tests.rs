@@ -16,7 +16,7 @@ fn each_slice_is_freed_one_period_after_its_last_start() {
     assert_eq!(usage.full_until(RATE), Some(ClockMs(3_299)));
 
     usage.expire(RATE, ClockMs(3_299));
-    assert_eq!((usage.full_until(RATE), usage.left(RATE)), (None, 20));
+    assert_eq!((usage.full_until(RATE), usage.remaining(RATE)), (None, 20));
 }
 
 #[test]
@@ -41,11 +41,11 @@ fn a_cost_above_a_lowered_rate_starts_alone() {
 fn a_refund_goes_to_the_slice_of_its_grant() {
     let mut usage = after(&[(0, 60), (1_000, 40)]);
     usage.refund(40, Token(2));
-    assert_eq!((usage.left(RATE), usage.ends_at(RATE)), (40, Some(ClockMs(3_200))));
+    assert_eq!((usage.remaining(RATE), usage.ends_at(RATE)), (40, Some(ClockMs(3_200))));
 
     let mut usage = after(&[(0, 60), (3_200, 40)]);
     usage.refund(60, Token(1));
-    assert_eq!(usage.left(RATE), 60, "the first grant no longer counts");
+    assert_eq!(usage.remaining(RATE), 60, "the first grant no longer counts");
 }
 
 #[test]

@@ -47,7 +47,7 @@ impl State {
         }
 
         let rate_usage = usage.map_or(times.rate_usage, |usage| {
-            RateUsage::of_window(usage.start, usage.starts, usage.first_token)
+            RateUsage::from_window(usage.start, usage.starts, usage.first_token)
         });
         self.with_rate_usage(share, times.paused_until, rate_usage)
     }
@@ -59,7 +59,7 @@ impl State {
         times: ShareTimes,
         usage: Option<PeriodUsage>,
     ) -> ShareTimes {
-        let current = usage.filter(|it| it.starts > 0).zip(self.rate_of(share));
+        let current = usage.filter(|period_usage| period_usage.starts > 0).zip(self.rate_of(share));
         let period = current.map(|(usage, rate)| {
             (usage.start.after(rate.period_ms), rate.amount.saturating_sub(usage.starts))
         });
@@ -80,7 +80,7 @@ impl State {
         rate_usage.expire(rate, self.clock);
         let period = match rate_usage.full_until(rate) {
             Some(until) => Some((until, 0)),
-            None => rate_usage.ends_at(rate).map(|end| (end, rate_usage.left(rate))),
+            None => rate_usage.ends_at(rate).map(|end| (end, rate_usage.remaining(rate))),
         };
         ShareTimes { period, paused_until, usage: None, rate_usage }
     }
@@ -99,12 +99,12 @@ impl State {
 
     pub(super) fn rate_of(&self, share: &Share) -> Option<Rate> {
         let limits = self.share_limits_of(&share.0);
-        Rate::of(limits.rate, limits.period_ms)
+        Rate::new(limits.rate, limits.period_ms)
     }
 
     /// Whether the rate of a job's share has this cost left. If not, closes the share until it has.
     pub(crate) fn share_admits(&mut self, number: JobNumber, cost: u32) -> bool {
-        let Some(share) = self.job_numbered(number).share_in_queue() else { return true };
+        let Some(share) = self.job_by_number(number).share_in_queue() else { return true };
         let now = self.clock;
         let mut fits = true;
         self.edit_rate_usage(&share, |usage, rate| fits = usage.admit(rate, now, cost));
@@ -121,7 +121,7 @@ impl State {
 
     /// Counts a grant against the rate of the job's share, if there is one.
     pub(crate) fn count_share_grant(&mut self, number: JobNumber, token: Token) {
-        let job = self.job_numbered(number);
+        let job = self.job_by_number(number);
         let Some(share) = job.share_in_queue() else { return };
         if self.version < Version::TENTH {
             return self.count_in_period(&share, token);
@@ -167,7 +167,7 @@ impl State {
 
     /// Closes the share of a ready job if it has used up a lowered rate. Returns whether it did.
     pub(crate) fn is_above_new_rate(&mut self, number: JobNumber) -> bool {
-        let Some(share) = self.job_numbered(number).share_in_queue() else { return false };
+        let Some(share) = self.job_by_number(number).share_in_queue() else { return false };
         let times = self.current_times(&share);
         let is_above = times.full_until().is_some();
         if is_above {

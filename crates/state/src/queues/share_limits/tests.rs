@@ -9,40 +9,41 @@ use crate::{
 };
 
 fn configured(shares: SetShareLimits, reserve_after_ms: Patch<u64>) -> Fixture {
-    let mut bench = Fixture::new();
+    let mut fixture = Fixture::new();
     let set = SetQueue::unchanged("q".parse().unwrap());
     let placement = SetPlacement { is_private: None, reserve_after_ms };
-    bench
+    fixture
         .act(Action::ConfigureQueue(Box::new(ConfigureQueue { placement, shares, ..set.into() })))
         .unwrap();
-    bench
+    fixture
 }
 
-fn add(bench: &mut Fixture, job: NewJob, share: &str, needs: Needs) {
+fn add(fixture: &mut Fixture, job: NewJob, share: &str, needs: Needs) {
     let conditions = vec![Conditions { share: share.parse().ok(), needs, ..Conditions::default() }];
-    let add = AddWithConditions { jobs: vec![job], conditions, private: BTreeSet::new() };
-    bench.run(Command::AddWith(add)).unwrap();
+    let add = AddWithConditions { jobs: vec![job], conditions, private_queues: BTreeSet::new() };
+    fixture.run(Command::AddWithConditions(add)).unwrap();
 }
 
-fn pause(bench: &mut Fixture, share: &str, ms: u64) {
+fn pause(fixture: &mut Fixture, share: &str, ms: u64) {
     let (queue, share) = ("q".parse().unwrap(), share.parse().unwrap());
-    bench.act(Action::PauseShare { queue, share, ms }).unwrap();
+    fixture.act(Action::PauseShare { queue, share, ms }).unwrap();
 }
 
 #[test]
 fn a_reserved_worker_is_released_when_the_share_of_its_job_closes_and_only_then() {
-    let mut bench = configured(SetShareLimits::default(), Patch::Set(0));
+    let mut fixture = configured(SetShareLimits::default(), Patch::Set(0));
     for (id, share, cores) in [("small", "a", 1), ("large", "b", 4), ("other", "c", 1)] {
-        add(&mut bench, job_in(id, "q", "t", 50), share, of("cores", Need::Amount(cores)));
+        add(&mut fixture, job_in(id, "q", "t", 50), share, of("cores", Need::Amount(cores)));
     }
-    let claim = |bench: &mut Fixture| claim_as(bench, "w", &[("cores", Resource::Amount(4))], 3);
-    let is_reserved = |bench: &Fixture| bench.state.is_kept_free(&"w".parse().unwrap());
-    assert_eq!(claim(&mut bench), ["small"]);
-    pause(&mut bench, "a", 1_000);
-    assert!(is_reserved(&bench));
-    pause(&mut bench, "b", 1_000);
-    assert!(!is_reserved(&bench));
-    assert_eq!(claim(&mut bench), ["other"]);
+    let claim =
+        |fixture: &mut Fixture| claim_as(fixture, "w", &[("cores", Resource::Amount(4))], 3);
+    let is_reserved = |fixture: &Fixture| fixture.state.is_kept_free(&"w".parse().unwrap());
+    assert_eq!(claim(&mut fixture), ["small"]);
+    pause(&mut fixture, "a", 1_000);
+    assert!(is_reserved(&fixture));
+    pause(&mut fixture, "b", 1_000);
+    assert!(!is_reserved(&fixture));
+    assert_eq!(claim(&mut fixture), ["other"]);
 }
 
 #[test]
@@ -50,14 +51,14 @@ fn a_freed_slot_wakes_a_claim_for_each_type_or_all_claims_for_very_many_types() 
     for (types, changes) in [(KINDS_REPORTED_MAX, KINDS_REPORTED_MAX), (KINDS_REPORTED_MAX + 1, 1)]
     {
         let limits = SetShareLimits { max_leased: Patch::Set(1), ..SetShareLimits::default() };
-        let mut bench = configured(limits, Patch::Keep);
+        let mut fixture = configured(limits, Patch::Keep);
         for number in 0..=types {
             let name = format!("n{number}");
-            add(&mut bench, job_in(&name, "q", &name, 50), "a", Needs::new());
+            add(&mut fixture, job_in(&name, "q", &name, 50), "a", Needs::new());
         }
-        let holding = held(&bench.claim());
-        assert_eq!(bench.claim_ids(|_| ()), [""; 0]);
-        let applied = bench.apply(Command::Release(crate::Release { holding, delay_ms: 1_000 }));
+        let lease = held(&fixture.claim());
+        assert_eq!(fixture.claim_ids(|_| ()), [""; 0]);
+        let applied = fixture.apply(Command::Release(crate::Release { lease, delay_ms: 1_000 }));
         assert_eq!(applied.changes.len(), changes, "{:?}", applied.changes);
     }
 }
@@ -65,14 +66,14 @@ fn a_freed_slot_wakes_a_claim_for_each_type_or_all_claims_for_very_many_types() 
 #[test]
 fn a_queue_whose_shares_are_all_closed_is_explained_by_a_job_that_waits() {
     let limits = SetShareLimits { max_leased: Patch::Set(1), ..SetShareLimits::default() };
-    let mut bench = configured(limits, Patch::Keep);
+    let mut fixture = configured(limits, Patch::Keep);
     for id in ["runs", "waits"] {
-        add(&mut bench, job_in(id, "q", "t", 50), "a", Needs::new());
+        add(&mut fixture, job_in(id, "q", "t", 50), "a", Needs::new());
     }
-    assert_eq!(bench.claim_ids(|_| ()), ["runs"]);
-    let next = bench.state.next_of(&"q".parse().unwrap()).unwrap();
+    assert_eq!(fixture.claim_ids(|_| ()), ["runs"]);
+    let next = fixture.state.next_of(&"q".parse().unwrap()).unwrap();
     let reason = WaitReason::ShareLeases { share: "a".parse().unwrap(), limit: 1 };
-    assert_eq!(bench.state.why(&next).unwrap().obstacles, [reason]);
+    assert_eq!(fixture.state.explain_wait(&next).unwrap().obstacles, [reason]);
 }
 
 #[test]
@@ -85,16 +86,19 @@ fn a_backlog_includes_lower_priorities_and_after_a_failed_attempt_other_types() 
         ("b", "t", Patch::Keep, [None; 2]),
     ] {
         let limits = SetShareLimits { rate: Patch::Set(5), ..SetShareLimits::default() };
-        let mut bench = configured(limits, Patch::Keep);
+        let mut fixture = configured(limits, Patch::Keep);
         let set = SetQueue { rate_per_second, ..SetQueue::unchanged("q".parse().unwrap()) };
-        bench.act(Action::ConfigureQueue(Box::new(set.into()))).unwrap();
-        add(&mut bench, job_in("rejected", "q", "t", 90), "a", Needs::new());
-        add(&mut bench, job_in("good", "q", work_type, 10), share, Needs::new());
-        let first = bench.state.numbers(&crate::Filter::default(), None, 1).0[0];
+        fixture.act(Action::ConfigureQueue(Box::new(set.into()))).unwrap();
+        add(&mut fixture, job_in("rejected", "q", "t", 90), "a", Needs::new());
+        add(&mut fixture, job_in("good", "q", work_type, 10), share, Needs::new());
+        let first = fixture.state.numbers(&crate::Filter::default(), None, 1).0[0];
         for expected in by_attempt {
-            let grant = bench.claim();
-            assert_eq!(bench.state.backlog_interval_ms(&bench.state.job_numbered(first)), expected);
-            bench.fail(&grant, crate::Retry::After(0)).unwrap();
+            let grant = fixture.claim();
+            assert_eq!(
+                fixture.state.backlog_interval_ms(&fixture.state.job_by_number(first)),
+                expected
+            );
+            fixture.fail(&grant, crate::Retry::After(0)).unwrap();
         }
     }
 }

@@ -25,7 +25,7 @@ impl Replica {
     fn new() -> Self {
         let stamp = Stamp { clock: ClockMs(1_000), wall: WallMs(1_000_000) };
         let mut fed = Self { state: State::default(), stamp, requests: 0 };
-        fed.run([Command::Switch(Version(VERSION))]);
+        fed.run([Command::SwitchVersion(Version(VERSION))]);
         fed
     }
 
@@ -33,7 +33,12 @@ impl Replica {
         self.stamp.clock.0 += 1;
         let entry = Entry { stamp: self.stamp, commands: commands.into_iter().collect() };
         let entry = bincode::deserialize(&bincode::serialize(&entry).unwrap()).unwrap();
-        self.state.apply(entry).outcomes.into_iter().map(|it| it.result.unwrap()).collect()
+        self.state
+            .apply(entry)
+            .outcomes
+            .into_iter()
+            .map(|outcome| outcome.result.unwrap())
+            .collect()
     }
 
     fn pass(&mut self, ms: u64) {
@@ -66,7 +71,11 @@ impl Replica {
             let (mut job, mut conditions) = (NewJob::plain(named(n, 26)), Conditions::default());
             edit(n, &mut job, &mut conditions);
             let (jobs, conditions) = (vec![job], vec![conditions]);
-            Command::AddWith(AddWithConditions { jobs, conditions, private: BTreeSet::new() })
+            Command::AddWithConditions(AddWithConditions {
+                jobs,
+                conditions,
+                private_queues: BTreeSet::new(),
+            })
         }));
         self
     }
@@ -95,7 +104,7 @@ impl Replica {
                 capacity: [("cpu".into(), Resource::Amount(1 << 40))].into(),
             };
             edit(n, &mut with);
-            Command::ClaimWith(Box::new(with))
+            Command::ClaimWithCapacity(Box::new(with))
         });
         let claimed = self.run(claims).into_iter().flat_map(|reply| match reply {
             CommandReply::Claimed(claimed) => claimed,
@@ -110,21 +119,22 @@ impl Replica {
 
     fn settle(&mut self, max: u32, command: impl Fn(usize, LeaseRef) -> Command) -> &mut Self {
         let held = self.claim(max, |_, _| ());
-        self.run(held.into_iter().enumerate().map(|(n, holding)| command(n, holding)));
+        self.run(held.into_iter().enumerate().map(|(n, lease)| command(n, lease)));
         self
     }
 
     fn complete(&mut self, result_bytes: usize, then: usize) -> &mut Self {
-        self.settle(1, |n, holding| {
+        self.settle(1, |n, lease| {
             let result = (result_bytes > 0).then(|| json(result_bytes));
-            let then = (0..then).map(|k| NewJob::plain(named(MANY + n * then + k, 26))).collect();
-            Command::Complete(Complete { holding, result, then })
+            let follow_ups =
+                (0..then).map(|k| NewJob::plain(named(MANY + n * then + k, 26))).collect();
+            Command::Complete(Complete { lease, result, follow_ups })
         })
     }
 
     fn fail(&mut self, error_bytes: usize, retry: Retry) -> &mut Self {
         let error = Some("e".repeat(error_bytes).into());
-        self.settle(1, |_, holding| Command::Fail(Fail { holding, error: error.clone(), retry }))
+        self.settle(1, |_, lease| Command::Fail(Fail { lease, error: error.clone(), retry }))
     }
 
     fn run_short(&mut self) -> &mut Self {
@@ -145,24 +155,24 @@ impl Replica {
     /// Releases all ready jobs as after a `Retry-After`.
     fn pause_and_release(&mut self) -> &mut Self {
         let held = self.claim(100, |_, _| ());
-        self.run(held.into_iter().flat_map(|holding| {
-            let pause = Command::PauseShare(PauseShare { holding: holding.clone(), ms: 100 });
-            [pause, Command::Release(Release { holding, delay_ms: 100 })]
+        self.run(held.into_iter().flat_map(|lease| {
+            let pause = Command::PauseShare(PauseShare { lease: lease.clone(), ms: 100 });
+            [pause, Command::Release(Release { lease, delay_ms: 100 })]
         }));
         self
     }
 
     fn release(&mut self, reason_bytes: usize) -> &mut Self {
-        self.settle(1, |_, holding| {
+        self.settle(1, |_, lease| {
             let reason = Some("r".repeat(reason_bytes).into());
-            ReleaseWithDetails { reason, ..ReleaseWithDetails::undelivered(holding, 0) }.command()
+            ReleaseWithDetails { reason, ..ReleaseWithDetails::undelivered(lease, 0) }.command()
         })
     }
 
     fn evict_finished(&mut self) {
         self.pass(2_000);
-        let room = EvictFinishedJobs { most: 600, with_results: false };
-        while self.run([Command::MakeRoom(room)]) != [CommandReply::RoomMade(0)] {}
+        let eviction = EvictFinishedJobs { max_jobs: 600, with_results: false };
+        while self.run([Command::EvictFinishedJobs(eviction)]) != [CommandReply::Evicted(0)] {}
     }
 }
 
@@ -206,7 +216,7 @@ fn bury_dead_letters(fed: &mut Replica, queues: usize) {
 fn schedule(number: usize, job: NewJob) -> Action {
     Action::SetSchedule(Box::new(SetSchedule {
         schedule: named(number, 20),
-        times: Recurrence::Cron {
+        recurrence: Recurrence::Cron {
             expression: "*/5 * * * *".into(),
             time_zone: "Europe/Berlin".into(),
         },
@@ -290,7 +300,7 @@ const WAITING: &[Workload] = &[
             let add = AddWithConditions {
                 jobs: vec![job],
                 conditions: Vec::new(),
-                private: BTreeSet::new(),
+                private_queues: BTreeSet::new(),
             };
             Command::AddUnique(Box::new(AddUnique { add, modes: vec![Some(OnDuplicate::Skip)] }))
         }));
@@ -378,8 +388,8 @@ const WORKED_ON: &[Workload] = &[
         fed.plain().claim(1, labelled);
     }),
     ("progress", |fed| {
-        fed.plain().settle(1, |_, holding| {
-            let items = vec![HeartbeatItem { holding, lease_ms: None, progress: Some(json(3000)) }];
+        fed.plain().settle(1, |_, lease| {
+            let items = vec![HeartbeatItem { lease, lease_ms: None, progress: Some(json(3000)) }];
             Command::Heartbeat(Heartbeat { worker: None, items })
         });
     }),
@@ -388,9 +398,9 @@ const WORKED_ON: &[Workload] = &[
     ("long results", |fed| _ = fed.plain().complete(4000, 0)),
     ("one job in then", |fed| _ = fed.plain().complete(0, 1)),
     ("repeats in then", |fed| {
-        fed.add_from(0, 100, |_, _, _| ()).settle(1, |_, holding| {
-            let then = (0..100).map(|n| NewJob::plain(named(n, 26))).collect();
-            Command::Complete(Complete { holding, result: None, then })
+        fed.add_from(0, 100, |_, _, _| ()).settle(1, |_, lease| {
+            let follow_ups = (0..100).map(|n| NewJob::plain(named(n, 26))).collect();
+            Command::Complete(Complete { lease, result: None, follow_ups })
         });
     }),
     ("errors", |fed| _ = (0..3).fold(fed.plain(), |fed, _| fed.fail(1000, Retry::After(0)))),
@@ -479,28 +489,28 @@ const LONG_KEYS: &[Workload] = &[
 /// Gives this many jobs this many calls each.
 fn resume(fed: &mut Replica, jobs: usize, calls: usize, call: fn(usize, LeaseRef) -> Command) {
     let held = fed.add_from(0, jobs, |_, _, _| ()).claim(100, |_, _| ());
-    fed.run(held.iter().flat_map(|holding| (0..calls).map(|n| call(n, holding.clone()))));
+    fed.run(held.iter().flat_map(|lease| (0..calls).map(|n| call(n, lease.clone()))));
 }
 
-fn save(holding: LeaseRef, target: SaveTarget, len: usize) -> Command {
-    Command::Save(Box::new(Save { holding, target, value: "7".repeat(len).into() }))
+fn save(lease: LeaseRef, target: SaveTarget, len: usize) -> Command {
+    Command::Save(Box::new(Save { lease, target, value: "7".repeat(len).into() }))
 }
 
-fn short_step(number: usize, holding: LeaseRef) -> Command {
-    save(holding, SaveTarget::Step(named(number, 4)), 1)
+fn short_step(number: usize, lease: LeaseRef) -> Command {
+    save(lease, SaveTarget::Step(named(number, 4)), 1)
 }
 
-fn signal(number: usize, holding: LeaseRef) -> Command {
+fn signal(number: usize, lease: LeaseRef) -> Command {
     Command::Signal(Box::new(Signal {
-        job: holding.job,
+        job: lease.job,
         name: named(number, 12),
         value: "true".into(),
     }))
 }
 
-fn sleep(number: usize, holding: LeaseRef, timeout_ms: u64) -> Command {
+fn sleep(number: usize, lease: LeaseRef, timeout_ms: u64) -> Command {
     Command::Wait(Box::new(Wait {
-        holding,
+        lease,
         name: named(number, 12),
         timeout_ms,
         keeps_lease: false,
@@ -513,13 +523,13 @@ const SAVED_VALUES: &[Workload] = &[
     ("20 steps", |fed| resume(fed, 200, 20, short_step)),
     ("1,000 steps", |fed| resume(fed, 5, 1000, short_step)),
     ("long steps", |fed| {
-        resume(fed, 100, 10, |n, it| save(it, SaveTarget::Step(named(n, 256)), 1000));
+        resume(fed, 100, 10, |n, lease| save(lease, SaveTarget::Step(named(n, 256)), 1000));
     }),
     ("checkpoints", |fed| {
-        resume(fed, MANY, 3, |n, it| save(it, SaveTarget::Checkpoint(n as u64 + 1), 30));
+        resume(fed, MANY, 3, |n, lease| save(lease, SaveTarget::Checkpoint(n as u64 + 1), 30));
     }),
-    ("a sleep", |fed| resume(fed, MANY, 1, |n, it| sleep(n, it, DAY_MS))),
-    ("timeouts", |fed| resume(fed, 50, 100, |n, it| sleep(n, it, 0))),
+    ("a sleep", |fed| resume(fed, MANY, 1, |n, lease| sleep(n, lease, DAY_MS))),
+    ("timeouts", |fed| resume(fed, 50, 100, |n, lease| sleep(n, lease, 0))),
     ("signals", |fed| resume(fed, 50, 100, signal)),
     ("signals of completed jobs", |fed| {
         resume(fed, 20, 100, signal);
@@ -543,8 +553,8 @@ const FAILURES: &[Workload] = &[
     ("backoffs", |fed| fed.fail(1000, Retry::After(100)).pass(100)),
     ("releases", |fed| _ = fed.release(256)),
     ("lost leases with progress", |fed| {
-        fed.settle(100, |_, holding| {
-            let items = vec![HeartbeatItem { holding, lease_ms: None, progress: Some(json(300)) }];
+        fed.settle(100, |_, lease| {
+            let items = vec![HeartbeatItem { lease, lease_ms: None, progress: Some(json(300)) }];
             Command::Heartbeat(Heartbeat { worker: None, items })
         });
         fed.pass(LEASE_MS_DEFAULT);
@@ -650,7 +660,7 @@ fn check(shapes: &[Workload]) {
         let pauses = state
             .share_times
             .values()
-            .filter(|it| it.usage.is_none() && it.rate_usage.is_empty())
+            .filter(|share_times| share_times.usage.is_none() && share_times.rate_usage.is_empty())
             .count();
         let settings = (186 * state.queues().len() + 20 * pauses) as u64;
         let fits = memory * 10 <= weight * 13
@@ -784,15 +794,17 @@ fn a_restart_shares_names_as_the_running_state_does() {
 #[test]
 fn a_claim_is_charged_only_for_the_lanes_of_its_own_queues() {
     use crate::state::tests::{Fixture, job_in};
-    let mut bench = Fixture::new();
-    bench.run(Command::Switch(Version::SEVENTH)).unwrap();
+    let mut fixture = Fixture::new();
+    fixture.run(Command::SwitchVersion(Version::SEVENTH)).unwrap();
     let jobs = (0..50).map(|n| job_in(&format!("j{n}"), "wide", &format!("t{n}"), 0)).collect();
     let conditions =
         vec![Conditions { share: Some("s".parse().unwrap()), ..Conditions::default() }; 50];
-    let private = ["wide".parse().unwrap()].into();
-    bench.run(Command::AddWith(AddWithConditions { jobs, conditions, private })).unwrap();
+    let private_queues = ["wide".parse().unwrap()].into();
+    fixture
+        .run(Command::AddWithConditions(AddWithConditions { jobs, conditions, private_queues }))
+        .unwrap();
     for (queue, lanes) in [("wide", 50), ("other", 0), ("", 1)] {
-        let claim = Claim { queues: queue.parse().into_iter().collect(), ..bench.fresh_claim() };
-        assert_eq!(bench.state.lanes_of_claim(&claim), lanes, "{queue}");
+        let claim = Claim { queues: queue.parse().into_iter().collect(), ..fixture.fresh_claim() };
+        assert_eq!(fixture.state.lanes_of_claim(&claim), lanes, "{queue}");
     }
 }

@@ -4,84 +4,84 @@ use super::*;
 
 #[test]
 fn same_verb_under_a_spent_token_answers_as_it_did_even_after_a_newer_grant() {
-    let mut bench = Fixture::new();
-    bench.add(job("1")).unwrap();
-    let first = bench.claim();
-    let Ok(CommandReply::Retrying { run_at, .. }) = bench.fail(&first, Retry::Backoff) else {
+    let mut fixture = Fixture::new();
+    fixture.add(job("1")).unwrap();
+    let first = fixture.claim();
+    let Ok(CommandReply::Retrying { run_at, .. }) = fixture.fail(&first, Retry::Backoff) else {
         panic!("the first attempt of three is retried")
     };
-    bench.pass(1_000);
-    bench.claim();
-    let rev = bench.rev();
-    let repeated = CommandReply::Retrying { once: CallEffect::Duplicate, run_at };
-    assert_eq!(bench.fail(&first, Retry::Never), Ok(repeated));
+    fixture.pass(1_000);
+    fixture.claim();
+    let rev = fixture.rev();
+    let repeated = CommandReply::Retrying { effect: CallEffect::Duplicate, run_at };
+    assert_eq!(fixture.fail(&first, Retry::Never), Ok(repeated));
     assert!(matches!(
-        bench.complete(&first),
+        fixture.complete(&first),
         Err(Rejection::StaleToken { ended_as: Some(crate::AttemptEnd::Failed), .. })
     ));
-    assert_eq!(bench.rev(), rev);
+    assert_eq!(fixture.rev(), rev);
 }
 
 #[test]
 fn repeated_claim_returns_the_same_grants_with_what_is_left_of_them() {
-    let mut bench = Fixture::new();
+    let mut fixture = Fixture::new();
     for id in ["1", "2", "3"] {
-        bench.add(job(id)).unwrap();
+        fixture.add(job(id)).unwrap();
     }
-    let claim = Claim { max: 2, ..bench.fresh_claim() };
-    let first = bench.claim_with(claim.clone());
-    bench.complete(grant_in(&first[0])).unwrap();
-    bench.pass(100);
-    let rev = bench.rev();
-    assert!(bench.state.would_grant(&claim));
-    let again = bench.claim_with(claim.clone());
+    let claim = Claim { max: 2, ..fixture.fresh_claim() };
+    let first = fixture.claim_with(claim.clone());
+    fixture.complete(grant_in(&first[0])).unwrap();
+    fixture.pass(100);
+    let rev = fixture.rev();
+    assert!(fixture.state.would_grant(&claim));
+    let again = fixture.claim_with(claim.clone());
     let (done, kept) = (grant_in(&first[0]), grant_in(&first[1]));
     let lost =
         ClaimedJob::Lost { job: done.job.clone(), token: done.token, state: JobState::Completed };
     let still = Grant { lease_expires_in_ms: 29_900, ..kept.clone() };
     assert_eq!(again, [lost, ClaimedJob::Granted(still)]);
     let other = Claim { max: 3, ..claim };
-    assert_eq!(bench.run(Command::Claim(other)), Err(Rejection::RequestIdConflict));
-    assert_eq!(bench.rev(), rev);
+    assert_eq!(fixture.run(Command::Claim(other)), Err(Rejection::RequestIdConflict));
+    assert_eq!(fixture.rev(), rev);
 }
 
 #[test]
 fn empty_answer_to_a_claim_is_not_remembered() {
-    let mut bench = Fixture::new();
-    let claim = bench.fresh_claim();
-    assert!(!bench.state.would_grant(&claim));
-    assert_eq!(bench.claim_with(claim.clone()), []);
-    bench.add(job("1")).unwrap();
-    assert_eq!(bench.claim_with(claim).len(), 1);
+    let mut fixture = Fixture::new();
+    let claim = fixture.fresh_claim();
+    assert!(!fixture.state.would_grant(&claim));
+    assert_eq!(fixture.claim_with(claim.clone()), []);
+    fixture.add(job("1")).unwrap();
+    assert_eq!(fixture.claim_with(claim).len(), 1);
 }
 
 #[test]
 fn job_remembers_its_last_32_attempts_and_their_claims_only() {
-    let mut bench = Fixture::new();
-    bench.add(job("1")).unwrap();
-    let first_claim = bench.fresh_claim();
-    let first = grant_in(&bench.claim_with(first_claim.clone())[0]).clone();
-    bench.release(&first).unwrap();
+    let mut fixture = Fixture::new();
+    fixture.add(job("1")).unwrap();
+    let first_claim = fixture.fresh_claim();
+    let first = grant_in(&fixture.claim_with(first_claim.clone())[0]).clone();
+    fixture.release(&first).unwrap();
     for _ in 0..32 {
-        assert_eq!(bench.release(&first), Ok(CommandReply::Released(CallEffect::Duplicate)));
-        let grant = bench.claim();
-        bench.release(&grant).unwrap();
+        assert_eq!(fixture.release(&first), Ok(CommandReply::Released(CallEffect::Duplicate)));
+        let grant = fixture.claim();
+        fixture.release(&grant).unwrap();
     }
-    assert!(matches!(bench.release(&first), Err(Rejection::StaleToken { ended_as: None, .. })));
-    assert!(matches!(&bench.claim_with(first_claim)[..], [ClaimedJob::Granted(_)]));
+    assert!(matches!(fixture.release(&first), Err(Rejection::StaleToken { ended_as: None, .. })));
+    assert!(matches!(&fixture.claim_with(first_claim)[..], [ClaimedJob::Granted(_)]));
 }
 
 #[test]
 fn cancelled_lease_is_dead_at_once_and_its_worker_is_told() {
-    let mut bench = Fixture::new();
-    bench.add(job("1")).unwrap();
-    let grant = bench.claim();
+    let mut fixture = Fixture::new();
+    fixture.add(job("1")).unwrap();
+    let grant = fixture.claim();
     let cancel = Command::Cancel(Cancel { job: id_of("1") });
-    assert_eq!(bench.run(cancel.clone()), Ok(CommandReply::Cancelled(CallEffect::First)));
-    assert_eq!(bench.run(cancel), Ok(CommandReply::Cancelled(CallEffect::Duplicate)));
-    assert_eq!(bench.beat(&grant, None), HeartbeatItemStatus::CancelRequested);
+    assert_eq!(fixture.run(cancel.clone()), Ok(CommandReply::Cancelled(CallEffect::First)));
+    assert_eq!(fixture.run(cancel), Ok(CommandReply::Cancelled(CallEffect::Duplicate)));
+    assert_eq!(fixture.beat(&grant, None), HeartbeatItemStatus::CancelRequested);
     assert!(matches!(
-        bench.complete(&grant),
+        fixture.complete(&grant),
         Err(Rejection::StaleToken { ended_as: Some(crate::AttemptEnd::Cancelled), .. })
     ));
 }
@@ -90,13 +90,17 @@ fn cancelled_lease_is_dead_at_once_and_its_worker_is_told() {
 // no more jobs than its call, so that a thousand short calls don't get a million jobs in their replies.
 #[test]
 fn repeated_complete_lists_no_more_jobs_than_it_names() {
-    let mut bench = Fixture::new();
-    bench.add(job("1")).unwrap();
-    let grant = bench.claim();
+    let mut fixture = Fixture::new();
+    fixture.add(job("1")).unwrap();
+    let grant = fixture.claim();
     let mut complete = |then: &[&str]| {
-        let then = then.iter().map(|id| job(id)).collect();
-        match bench.run(Command::Complete(Complete { holding: held(&grant), result: None, then })) {
-            Ok(CommandReply::Completed { then, .. }) => then,
+        let follow_ups = then.iter().map(|id| job(id)).collect();
+        match fixture.run(Command::Complete(Complete {
+            lease: held(&grant),
+            result: None,
+            follow_ups,
+        })) {
+            Ok(CommandReply::Completed { follow_ups, .. }) => follow_ups,
             other => panic!("unexpected answer to a complete: {other:?}"),
         }
     };
@@ -109,29 +113,29 @@ fn repeated_complete_lists_no_more_jobs_than_it_names() {
 
 #[test]
 fn one_bad_job_rejects_the_whole_list() {
-    let mut bench = Fixture::new();
-    bench.add(job("known")).unwrap();
-    let rev = bench.rev();
+    let mut fixture = Fixture::new();
+    fixture.add(job("known")).unwrap();
+    let rev = fixture.rev();
     let other = NewJob { priority: 51, ..job("known") };
-    let rejected = bench.run(Command::Add(Add { jobs: vec![job("1"), other] }));
+    let rejected = fixture.run(Command::Add(Add { jobs: vec![job("1"), other] }));
     assert_eq!(rejected, Err(Rejection::JobIdConflict { job: id_of("known"), index: 1 }));
     let twice = vec![job("2"), NewJob { priority: 1, ..job("2") }];
-    let rejected = bench.run(Command::Add(Add { jobs: twice }));
+    let rejected = fixture.run(Command::Add(Add { jobs: twice }));
     assert_eq!(rejected, Err(Rejection::JobIdConflict { job: id_of("2"), index: 1 }));
-    assert_eq!((bench.rev(), bench.state.job(&id_of("1"))), (rev, None));
+    assert_eq!((fixture.rev(), fixture.state.job(&id_of("1"))), (rev, None));
 }
 
 #[test]
 fn invalid_follow_up_rejects_the_completion_and_leaves_the_lease() {
-    let mut bench = Fixture::new();
-    bench.add(job("1")).unwrap();
-    let grant = bench.claim();
-    let then = vec![NewJob { priority: 101, ..job("2") }];
-    let complete = Complete { holding: held(&grant), result: None, then };
-    let rejected = bench.run(Command::Complete(complete));
+    let mut fixture = Fixture::new();
+    fixture.add(job("1")).unwrap();
+    let grant = fixture.claim();
+    let follow_ups = vec![NewJob { priority: 101, ..job("2") }];
+    let complete = Complete { lease: held(&grant), result: None, follow_ups };
+    let rejected = fixture.run(Command::Complete(complete));
     assert!(matches!(rejected, Err(Rejection::Invalid { index: 0, .. })), "{rejected:?}");
     assert!(matches!(
-        bench.complete(&grant),
-        Ok(CommandReply::Completed { once: CallEffect::First, .. })
+        fixture.complete(&grant),
+        Ok(CommandReply::Completed { effect: CallEffect::First, .. })
     ));
 }

@@ -10,22 +10,25 @@ impl Fixture {
     pub(crate) fn resuming(
         edit: impl FnOnce(&mut ConfigureQueue, &mut NewJob, &mut Conditions),
     ) -> Self {
-        let (mut bench, mut job, mut conditions) = (Self::new(), job("a"), Conditions::default());
+        let (mut fixture, mut job, mut conditions) = (Self::new(), job("a"), Conditions::default());
         let mut queue = ConfigureQueue::from(SetQueue::unchanged(job.queue.clone()));
         edit(&mut queue, &mut job, &mut conditions);
-        bench.run(Command::Switch(Version::SEVENTH)).unwrap();
-        bench.act(Action::ConfigureQueue(Box::new(queue))).unwrap();
-        let add =
-            AddWithConditions { jobs: vec![job], conditions: vec![conditions], private: [].into() };
-        bench.run(Command::AddWith(add)).unwrap();
-        bench
+        fixture.run(Command::SwitchVersion(Version::SEVENTH)).unwrap();
+        fixture.act(Action::ConfigureQueue(Box::new(queue))).unwrap();
+        let add = AddWithConditions {
+            jobs: vec![job],
+            conditions: vec![conditions],
+            private_queues: [].into(),
+        };
+        fixture.run(Command::AddWithConditions(add)).unwrap();
+        fixture
     }
 
     /// The same with default settings, after the job's first claim.
     pub(crate) fn claimed() -> (Self, Grant) {
-        let mut bench = Self::resuming(|_, _, _| ());
-        let grant = bench.claim();
-        (bench, grant)
+        let mut fixture = Self::resuming(|_, _, _| ());
+        let grant = fixture.claim();
+        (fixture, grant)
     }
 
     pub(crate) fn saved(&self) -> SavedView {
@@ -39,8 +42,14 @@ impl Fixture {
             .steps()
             .iter()
             .chain(saved.signals())
-            .map(|it| format!("{}={}", it.name, it.value));
-        named.chain(saved.checkpoint().map(|it| format!("#{}={}", it.number, it.value))).collect()
+            .map(|value| format!("{}={}", value.name, value.value));
+        named
+            .chain(
+                saved
+                    .checkpoint()
+                    .map(|checkpoint| format!("#{}={}", checkpoint.number, checkpoint.value)),
+            )
+            .collect()
     }
 
     pub(crate) fn view(&self) -> JobView {
@@ -80,17 +89,17 @@ impl Fixture {
 
 pub(crate) fn step(grant: &Grant, name: &str, value: &str) -> Command {
     let target = SaveTarget::Step(name.parse().unwrap());
-    Command::Save(Box::new(Save { holding: held(grant), target, value: value.into() }))
+    Command::Save(Box::new(Save { lease: held(grant), target, value: value.into() }))
 }
 
 pub(crate) fn checkpoint(grant: &Grant, number: u64, value: &str) -> Command {
     let target = SaveTarget::Checkpoint(number);
-    Command::Save(Box::new(Save { holding: held(grant), target, value: value.into() }))
+    Command::Save(Box::new(Save { lease: held(grant), target, value: value.into() }))
 }
 
 pub(crate) fn wait(grant: &Grant, name: &str, timeout_ms: u64) -> Command {
     Command::Wait(Box::new(Wait {
-        holding: held(grant),
+        lease: held(grant),
         name: name.parse().unwrap(),
         timeout_ms,
         keeps_lease: false,
@@ -112,6 +121,6 @@ pub(crate) fn cancel() -> Command {
 
 /// The command of a token for this queue, as a replica decodes it.
 pub(crate) fn within(queue: &str, command: Command) -> Command {
-    let reach = QueueRestriction(std::sync::Arc::new([queue.parse().unwrap()].into()));
-    bincode::deserialize(&bincode::serialize(&reach.limit(command)).unwrap()).unwrap()
+    let restriction = QueueRestriction(std::sync::Arc::new([queue.parse().unwrap()].into()));
+    bincode::deserialize(&bincode::serialize(&restriction.limit(command)).unwrap()).unwrap()
 }

@@ -4,41 +4,41 @@ use super::*;
 
 #[test]
 fn neither_tick_nor_rejection_nor_duplicate_raises_the_revision() {
-    let mut bench = Fixture::new();
-    bench.add(job("1")).unwrap();
-    let (rev, hash) = (bench.rev(), bench.state.hash());
-    bench.pass(5);
-    bench.add(job("1")).unwrap();
-    bench.add(NewJob { priority: 1, ..job("1") }).unwrap_err();
+    let mut fixture = Fixture::new();
+    fixture.add(job("1")).unwrap();
+    let (rev, hash) = (fixture.rev(), fixture.state.hash());
+    fixture.pass(5);
+    fixture.add(job("1")).unwrap();
+    fixture.add(NewJob { priority: 1, ..job("1") }).unwrap_err();
     let unknown = LeaseRef { job: id_of("2"), token: Token(1) };
-    bench.run(Command::Start(unknown)).unwrap_err();
-    assert_eq!(bench.rev(), rev);
-    assert_ne!(bench.state.hash(), hash, "the hash covers every entry");
+    fixture.run(Command::Start(unknown)).unwrap_err();
+    assert_eq!(fixture.rev(), rev);
+    assert_ne!(fixture.state.hash(), hash, "the hash covers every entry");
 }
 
 #[test]
 fn each_change_of_a_job_raises_the_revision_by_one() {
-    let mut bench = Fixture::new();
-    bench.run(Command::Add(Add { jobs: vec![job("1"), job("2")] })).unwrap();
-    assert_eq!(bench.rev(), 2);
-    let grant = bench.claim();
-    assert_eq!((bench.rev(), grant.token), (3, Token(3)));
-    bench.run(Command::Start(held(&grant))).unwrap();
-    assert_eq!(bench.rev(), 4);
-    bench.beat(&grant, None);
-    assert_eq!(bench.rev(), 4, "extending a lease changes no job state");
-    bench.pass(30_000);
-    assert_eq!(bench.rev(), 5);
+    let mut fixture = Fixture::new();
+    fixture.run(Command::Add(Add { jobs: vec![job("1"), job("2")] })).unwrap();
+    assert_eq!(fixture.rev(), 2);
+    let grant = fixture.claim();
+    assert_eq!((fixture.rev(), grant.token), (3, Token(3)));
+    fixture.run(Command::Start(held(&grant))).unwrap();
+    assert_eq!(fixture.rev(), 4);
+    fixture.beat(&grant, None);
+    assert_eq!(fixture.rev(), 4, "extending a lease changes no job state");
+    fixture.pass(30_000);
+    assert_eq!(fixture.rev(), 5);
 }
 
 #[test]
 fn hash_of_a_known_history_stays_the_same() {
-    let mut bench = Fixture::new();
-    bench.add(job("1")).unwrap();
-    let grant = bench.claim();
-    bench.complete(&grant).unwrap();
+    let mut fixture = Fixture::new();
+    fixture.add(job("1")).unwrap();
+    let grant = fixture.claim();
+    fixture.complete(&grant).unwrap();
     assert_eq!(
-        bench.state.hash(),
+        fixture.state.hash(),
         63_288_033_987_787_994_904_868_424_839_632_970_409,
         "replicas of different builds would disagree"
     );
@@ -55,13 +55,13 @@ fn records(state: &State) -> Vec<Result<Record, Infallible>> {
 
 #[test]
 fn image_shows_the_state_when_it_was_frozen() {
-    let mut bench = Fixture::new();
-    bench.add(job("1")).unwrap();
-    let image = bench.state.freeze();
-    bench.claim();
+    let mut fixture = Fixture::new();
+    fixture.add(job("1")).unwrap();
+    let image = fixture.state.freeze();
+    fixture.claim();
     let restored = State::restore(image.records().map(Ok::<_, Infallible>)).unwrap();
     assert_eq!(restored.totals().by_status.get(&JobState::Pending), Some(&1));
-    assert_eq!(bench.state_of("1"), JobState::Claimed);
+    assert_eq!(fixture.state_of("1"), JobState::Claimed);
 }
 
 // Situation: a cluster is lost, and so is its successor, which started with the same backup. Claim: neither successor issues a
@@ -69,12 +69,12 @@ fn image_shows_the_state_when_it_was_frozen() {
 #[test]
 fn successors_of_a_lost_cluster_never_reuse_tokens() {
     let backup = |clock_ms| {
-        let mut bench = Fixture::new();
-        bench.add(job("1")).unwrap();
-        let succeeded = std::mem::take(&mut bench.state).succeeded(WallMs(clock_ms));
+        let mut fixture = Fixture::new();
+        fixture.add(job("1")).unwrap();
+        let succeeded = std::mem::take(&mut fixture.state).succeeded(WallMs(clock_ms));
         succeeded.map(|state| {
-            bench.state = state;
-            bench.claim().token.0
+            fixture.state = state;
+            fixture.claim().token.0
         })
     };
     let lost = 1 << 42;
@@ -88,10 +88,10 @@ fn successors_of_a_lost_cluster_never_reuse_tokens() {
 
 #[test]
 fn incomplete_or_contradictory_records_are_refused() {
-    let mut bench = Fixture::new();
-    bench.add(job("1")).unwrap();
-    bench.add(job("2")).unwrap();
-    let whole = records(&bench.state);
+    let mut fixture = Fixture::new();
+    fixture.add(job("1")).unwrap();
+    fixture.add(job("2")).unwrap();
+    let whole = records(&fixture.state);
     let refused = |records: Vec<Result<Record, Infallible>>| State::restore(records).unwrap_err();
 
     assert_eq!(refused(Vec::new()), RestoreError::NoHeader);
@@ -107,7 +107,7 @@ fn incomplete_or_contradictory_records_are_refused() {
     let Ok(Record::Job { job, .. }) = &mut of_one_id[4] else { panic!("the second job is there") };
     Arc::make_mut(job).id = id_of("1");
     let RestoreError::Contradiction(violation) = refused(of_one_id) else { panic!("wrong error") };
-    assert_eq!(violation.promise, "S3");
+    assert_eq!(violation.guarantee, "S3");
 
     let mut of_the_future = whole.clone();
     let Ok(Record::Header(header)) = &mut of_the_future[0] else { panic!("the header is first") };

@@ -30,9 +30,9 @@ impl Run {
         after: AfterChildren,
     ) {
         let Some(delivery) = self.caller(position, true) else { return };
-        let Delivery { job: parent, holding, .. } = self.deliveries[delivery].clone();
+        let Delivery { job: parent, lease, .. } = self.deliveries[delivery].clone();
         let add = self.users.jobs[parent].add.clone();
-        self.send_pages(&add, &SetOwner::Lease(holding.token), name, items);
+        self.send_pages(&add, &SetOwner::Lease(lease.token), name, items);
         let Some(set) = self.users.jobs[parent].set_named(name) else { return };
         let Some(status) = self.wait_for_set(delivery, set, timeout_ms) else { return };
         let has_failed =
@@ -40,7 +40,7 @@ impl Run {
         if has_failed && after == AfterChildren::Raise && self.users.jobs[parent].source.is_none() {
             self.read();
             let mark =
-                Command::MarkAttempt(holding, AttemptMark::Forget(vec![name.parse().unwrap()]));
+                Command::MarkAttempt(lease, AttemptMark::Forget(vec![name.parse().unwrap()]));
             self.send_about(parent, mark).unwrap();
             self.users.jobs[parent].sets[set].is_unhandled = true;
             self.end_delivery(delivery, End::FailForGood);
@@ -49,13 +49,14 @@ impl Run {
 
     /// Returns how the wait has ended, if it has.
     fn wait_for_set(&mut self, delivery: usize, set: usize, timeout_ms: u64) -> Option<WaitStatus> {
-        let Delivery { job: parent, holding, .. } = self.deliveries[delivery].clone();
+        let Delivery { job: parent, lease, .. } = self.deliveries[delivery].clone();
         let name = self.users.jobs[parent].sets[set].name;
         let (keeps_lease, is_sleep) = (false, false);
-        let wait = Wait { holding, name: name.parse().unwrap(), timeout_ms, keeps_lease, is_sleep };
+        let wait = Wait { lease, name: name.parse().unwrap(), timeout_ms, keeps_lease, is_sleep };
         let wait = WorkflowWait { wait, topics: vec![], closes: false, wake_in_ms: None };
-        let commands = self.users.jobs[parent].with_its_token(Command::WaitWith(Box::new(wait)));
-        let Some(CommandReply::Waited { once, status }) = self.call(commands, vec![]) else {
+        let commands =
+            self.users.jobs[parent].with_its_token(Command::WorkflowWait(Box::new(wait)));
+        let Some(CommandReply::Waited { effect, status }) = self.call(commands, vec![]) else {
             let job = &self.users.jobs[parent];
             let holds = job.source.is_some() || !job.sets[set].is_whole();
             self.users.require_of(parent, ParentsWake, holds, "can't wait for its children");
@@ -74,7 +75,7 @@ impl Run {
             return Some(status);
         }
         let timeout_at = *job.sets[set].timeout_at.get_or_insert_with(|| {
-            job.saved.sort_by_key(|it| it.name == name);
+            job.saved.sort_by_key(|saved| saved.name == name);
             now + timeout_ms
         });
         let is_due = is_over || timeout_at <= now;
@@ -93,7 +94,7 @@ impl Run {
             job.sets[set].cascade = (is_due && rows.contains(&None)).then_some(Cascade::Cancel);
             let stop_poll_ms = (now.saturating_sub(timeout_at) / 4).clamp(500, 30_000);
             job.make_due(if is_due { now + stop_poll_ms } else { timeout_at }, now);
-        } else if once == CallEffect::First {
+        } else if effect == CallEffect::First {
             job.sets[set].outcome = Some((status, rows));
             job.sets[set].cascade = (status == WaitStatus::TimedOut).then_some(Cascade::Cancel);
             job.saved_last(name);
@@ -105,7 +106,8 @@ impl Run {
 
     pub(super) fn start_batch(&mut self, items: &Items) {
         self.adds += 1;
-        let token = items.options.iter().filter(|it| **it == JobOption::ByToken).copied();
+        let token =
+            items.options.iter().filter(|job_option| **job_option == JobOption::ByToken).copied();
         let options: Vec<_> = token.chain([JobOption::Attempts(1)]).collect();
         let add = AddCall::new(self.adds, items.queue, &options, &[]);
         self.send_pages(&add, &SetOwner::Batch(items.queue.name()), BATCH_SET, items);
@@ -162,10 +164,11 @@ impl Run {
         offset: u32,
     ) -> Option<u32> {
         let serials = (self.adds + 1..).take(2.min(items.total - offset) as usize);
-        let adds: Vec<_> =
-            serials.map(|it| AddCall::new(it, items.queue, &items.options, &[])).collect();
+        let adds: Vec<_> = serials
+            .map(|serials| AddCall::new(serials, items.queue, &items.options, &[]))
+            .collect();
         let (jobs, conditions) =
-            adds.iter().map(|it| (it.job.clone(), it.conditions.clone())).unzip();
+            adds.iter().map(|add_call| (add_call.job.clone(), add_call.conditions.clone())).unzip();
         let page = Command::AddChildren(Box::new(AddChildren {
             parent: parent.job.id.clone(),
             owner: owner.clone(),
@@ -173,11 +176,11 @@ impl Run {
             total: items.total,
             digest: None,
             offset,
-            add: AddWithConditions { jobs, conditions, private: [].into() },
+            add: AddWithConditions { jobs, conditions, private_queues: [].into() },
         }));
         let reply = self.send(vec![if parent.by_token { calls::by_token(page) } else { page }]);
-        let Some(CommandReply::ChildrenAdded { once, added, .. }) = reply else { return None };
-        if once == CallEffect::Duplicate {
+        let Some(CommandReply::ChildrenAdded { effect, added, .. }) = reply else { return None };
+        if effect == CallEffect::Duplicate {
             return Some(added);
         }
         if self.users.jobs.iter().all(|job| job.add.job.id != parent.job.id) {
@@ -215,9 +218,9 @@ impl Run {
     }
 
     pub(super) fn on_member(&mut self, member: Member, position: usize, action: JobAction) {
-        let fitting = (0..self.users.jobs.len()).filter(|it| match member {
-            Member::Parent => !self.users.jobs[*it].sets.is_empty(),
-            Member::Child => self.users.jobs[*it].child_of.is_some(),
+        let fitting = (0..self.users.jobs.len()).filter(|number| match member {
+            Member::Parent => !self.users.jobs[*number].sets.is_empty(),
+            Member::Child => self.users.jobs[*number].child_of.is_some(),
         });
         if let Some(position) = fitting.cycle().nth(position) {
             self.on_job(position, action);
@@ -235,7 +238,7 @@ impl Run {
         for index in 0..self.users.jobs[parent].sets[set].children.len() {
             let child = self.users.jobs[parent].sets[set].children[index];
             if let Some(child) =
-                child.filter(|it| self.users.jobs[*it].state == JobState::Completed)
+                child.filter(|child| self.users.jobs[*child].state == JobState::Completed)
             {
                 self.users.jobs[child].child_of = None;
                 self.users.jobs[parent].sets[set].children[index] = None;
@@ -256,7 +259,7 @@ impl Run {
     /// The final states of a set's children, according to the reads of these jobs.
     fn rows_of(&self, parent: usize, set: usize) -> Vec<Option<JobState>> {
         let state = |child: &Option<usize>| {
-            Some(child.map_or(JobState::Completed, |it| self.users.jobs[it].state))
+            Some(child.map_or(JobState::Completed, |child| self.users.jobs[child].state))
                 .filter(|state| state.is_terminal())
         };
         self.users.jobs[parent].sets[set].children.iter().map(state).collect()
@@ -303,7 +306,7 @@ impl Run {
                 && state == JobState::Pending
                 && set.timeout_at.is_some_and(|at| at <= now)
                 && set.cascade.is_none();
-            let is_saved = job.saved.iter().any(|it| it.name == set.name);
+            let is_saved = job.saved.iter().any(|saved| saved.name == set.name);
             if !keeps_sets || !is_saved && state != JobState::Completed {
                 (set.is_dropped, set.cascade) = (true, Some(Cascade::Drop));
             } else if is_called_off || is_late && self.state.version() >= 9 {
@@ -326,8 +329,9 @@ impl Run {
                 }
             }
             let job = &self.users.jobs[parent];
-            let shown = self.state.children(&job.add.job.id).map_or(0, |it| it.sets().count());
-            let holds = shown == job.sets.iter().filter(|set| !set.is_dropped).count();
+            let displayed =
+                self.state.children(&job.add.job.id).map_or(0, |children| children.sets().count());
+            let holds = displayed == job.sets.iter().filter(|set| !set.is_dropped).count();
             self.users.require_of(parent, SetsLeave, holds, "has a set too many or too few");
         }
     }
@@ -336,18 +340,21 @@ impl Run {
         let Some(view) = self.view_of(parent, set) else { return };
         let (states, known) = (self.rows_of(parent, set), &self.users.jobs[parent].sets[set]);
         let expected = known.children.iter().zip(&states).map(|(child, state)| {
-            let job = child.map(|it| &self.users.jobs[it]);
+            let job = child.map(|child| &self.users.jobs[child]);
             let result = job
-                .filter(|it| it.state == JobState::Completed && !it.is(Fact::Erased))
+                .filter(|job| job.state == JobState::Completed && !job.is(Fact::Erased))
                 .map(crate::expectations::Job::result);
             let is_omitted = *state == Some(JobState::Completed) && result.is_none();
-            (job.map(|it| (it.add.job.id.clone(), it.queue.name())), *state, result, is_omitted)
+            (job.map(|job| (job.add.job.id.clone(), job.queue.name())), *state, result, is_omitted)
         });
-        let rows =
-            view.rows(0..u32::MAX, |_| true).map(|it| (it.job, it.state, it.result, it.is_omitted));
+        let rows = view
+            .rows(0..u32::MAX, |_| true)
+            .map(|row| (row.job, row.state, row.result, row.is_omitted));
         let ends = [JobState::Completed, JobState::Failed, JobState::Cancelled, JobState::Expired];
-        let is_counted =
-            |end| view.counts.of(end) as usize == states.iter().filter(|it| **it == end).count();
+        let is_counted = |end| {
+            view.counts.count_for(end) as usize
+                == states.iter().filter(|state| **state == end).count()
+        };
         let is_exact = rows.eq(expected)
             && (view.counts.total, view.counts.added as usize) == (known.items.total, states.len())
             && ends.map(Some).into_iter().chain([None]).all(is_counted);
@@ -369,7 +376,7 @@ impl Run {
         let set = &mut job.sets[set];
         let is_waiting = waiting_for.is_some_and(|name| name.as_str() == set.name);
         let was_waiting = std::mem::replace(&mut set.is_awaited, is_waiting);
-        let has_succeeded = is_over && rows.iter().all(|it| *it == Some(JobState::Completed));
+        let has_succeeded = is_over && rows.iter().all(|state| *state == Some(JobState::Completed));
         let may_go_on = match job.state {
             JobState::Cancelled | JobState::Expired => true,
             JobState::Completed => has_succeeded,

@@ -25,7 +25,7 @@ impl Run {
             let parent = self.users.jobs[position].child_of;
             let parent = parent.map(|(parent, _)| self.users.jobs[parent].add.job.id.clone());
             let jobs = vec![ArchivedJob { number, id: id.clone(), parent }];
-            let erase = EraseArchived { asked: id.as_str().into(), jobs };
+            let erase = EraseArchived { filter_text: id.as_str().into(), jobs };
             is_done = self.operate(Action::EraseArchived(Box::new(erase)));
         }
 
@@ -71,7 +71,8 @@ impl Run {
         let job = &self.users.jobs[position];
         let image = self.state.freeze();
         let records = image.records().filter(|record| !matches!(record, Record::Schedule(_)));
-        let bytes: Vec<u8> = records.flat_map(|it| bincode::serialize(&it).unwrap()).collect();
+        let bytes: Vec<u8> =
+            records.flat_map(|record| bincode::serialize(&record).unwrap()).collect();
         let text = String::from_utf8_lossy(&bytes);
 
         let serials = [calls::serial_of(&job.add.job.payload), job.serial];
@@ -83,8 +84,9 @@ impl Run {
         let mut left = written.find(|part| text.contains(part));
 
         let mut stored = image.stored_payloads();
-        if stored.any(|stored| job.add.job.payload.bytes.here().is_some_and(|it| stored.is_of(it)))
-        {
+        if stored.any(|stored| {
+            job.add.job.payload.bytes.inline_bytes().is_some_and(|bytes| stored.is_of(bytes))
+        }) {
             left = Some("its stored payload".into());
         }
         let what = format!("has left {left:?} in a snapshot");

@@ -16,9 +16,15 @@ use crate::{
 impl Job {
     /// The calls of a run that replays everything.
     fn calls(&self) -> Vec<(OutcomeKind, StepName)> {
-        let names = self.saved.iter().map(|it| it.name).chain(self.sets.iter().map(|it| it.name));
+        let names = self
+            .saved
+            .iter()
+            .map(|saved| saved.name)
+            .chain(self.sets.iter().map(|child_set| child_set.name));
         let names = names.map(|name| name.parse::<StepName>().unwrap());
-        names.flat_map(|it| [(OutcomeKind::Step, it.clone()), (OutcomeKind::Wait, it)]).collect()
+        names
+            .flat_map(|name| [(OutcomeKind::Step, name.clone()), (OutcomeKind::Wait, name)])
+            .collect()
     }
 
     /// Whether a run under this token that has called nothing must have missed something.
@@ -26,15 +32,18 @@ impl Job {
         let is_step = |name: &'static str| {
             name != CHECKPOINT && !SIGNAL_NAMES.contains(&name) && !RECEIVE_NAMES.contains(&name)
         };
-        let mut steps = self.saved.iter().filter(|it| is_step(it.name));
-        steps.any(|it| self.starter_of(it.name) != Some(token))
+        let mut steps = self.saved.iter().filter(|saved| is_step(saved.name));
+        steps.any(|saved| self.starter_of(saved.name) != Some(token))
             || self.sets.iter().any(|set| !set.is_dropped)
-            || self.messages.iter().any(|it| matches!(it.status, MessageStatus::ReadBy(_)))
+            || self
+                .messages
+                .iter()
+                .any(|sent_message| matches!(sent_message.status, MessageStatus::ReadBy(_)))
     }
 
     /// The attempt that has started this step without an outcome, unless the job was retried since.
     fn starter_of(&self, name: &str) -> Option<Token> {
-        match self.saved.iter().find(|it| it.name == name)?.retention {
+        match self.saved.iter().find(|saved| saved.name == name)?.retention {
             Retention::Started(start) => start.map(|start| start.token),
             _ => None,
         }
@@ -42,8 +51,8 @@ impl Job {
 
     /// Whether an earlier attempt has started a step with one attempt, and saved no outcome.
     fn has_interrupted_step(&self, token: Token) -> bool {
-        self.saved.iter().any(|it| {
-            matches!(it.retention, Retention::Started(Some(start)) if start.is_only_attempt && start.token != token)
+        self.saved.iter().any(|saved| {
+            matches!(saved.retention, Retention::Started(Some(start)) if start.is_only_attempt && start.token != token)
         })
     }
 
@@ -58,7 +67,8 @@ impl Job {
 
     fn start_step(&mut self, name: &'static str, start: Start) {
         let token = start.token;
-        let has_outcome = self.saved.iter().any(|it| it.name == name && it.value.is_some());
+        let has_outcome =
+            self.saved.iter().any(|saved| saved.name == name && saved.value.is_some());
         if has_outcome || self.starter_of(name) == Some(token) {
             return;
         }
@@ -77,8 +87,8 @@ impl Run {
         code: Code,
     ) {
         let Some(delivery) = self.caller(position, true) else { return };
-        let Delivery { job: position, holding, .. } = self.deliveries[delivery].clone();
-        let (job, token) = (&self.users.jobs[position], holding.token);
+        let Delivery { job: position, lease, .. } = self.deliveries[delivery].clone();
+        let (job, token) = (&self.users.jobs[position], lease.token);
         let report = RunReport {
             called: if code == Code::Same { job.calls() } else { Vec::new() },
             changed: (code == Code::Declared).then(|| "*".parse().unwrap()).into_iter().collect(),
@@ -87,10 +97,10 @@ impl Run {
             name: name.parse().unwrap(),
             max_attempts: Some(attempts),
         });
-        let proceed = Proceed { holding, next, report: Some(report), keeps_lease: false };
+        let proceed = Proceed { lease, next, report: Some(report), keeps_lease: false };
         let command = Command::Proceed(Box::new(proceed));
 
-        let is_new = step.is_none_or(|(name, _)| job.saved.iter().all(|it| it.name != name));
+        let is_new = step.is_none_or(|(name, _)| job.saved.iter().all(|saved| saved.name != name));
         let is_exempt = job.is(Fact::RetriedInPart) || job.source.is_some();
         let must_stop = code == Code::Other && is_new && job.has_begun_path(token) && !is_exempt;
         let is_interrupted = job.has_interrupted_step(token)
@@ -121,7 +131,7 @@ impl Run {
         match step {
             _ if has_missed => {
                 job.snooze_steps(token);
-                self.note_stop(position);
+                self.record_stop(position);
             }
             _ if has_failed => _ = job.facts.insert(Fact::Refused),
             Some((name, attempts)) => {
@@ -132,7 +142,7 @@ impl Run {
     }
 
     /// A stopped job uses no attempt, doesn't age until its next run, and gets that run by itself.
-    fn note_stop(&mut self, position: usize) {
+    fn record_stop(&mut self, position: usize) {
         let (now, job) = (self.users.now, &mut self.users.jobs[position]);
         let Some(JobOrTombstone::Job(view)) = self.state.job(&job.add.job.id) else {
             panic!("a stopped job is gone")
@@ -147,7 +157,7 @@ impl Run {
     }
 
     /// A plain retry of a stopped job only ends its delay.
-    pub(super) fn note_retry_of_stopped(&mut self, position: usize) {
+    pub(super) fn record_retry_of_stopped(&mut self, position: usize) {
         let (now, job) = (self.users.now, &mut self.users.jobs[position]);
         job.effects.insert(Feature::Retry);
         if job.state == JobState::Scheduled {

@@ -36,9 +36,9 @@ impl Run {
 
     /// Pauses the queue of a held job, and then fails or releases the job.
     pub(super) fn report_outage(&mut self, delivery: usize, ms: u64, counts: bool) {
-        let Delivery { job, queue, holding, .. } = self.deliveries[delivery].clone();
+        let Delivery { job, queue, lease, .. } = self.deliveries[delivery].clone();
         if self.state.version() >= 10 {
-            let pause = Command::PauseQueue(PauseShare { holding, ms });
+            let pause = Command::PauseQueue(PauseShare { lease, ms });
             let commands = self.users.jobs[job].with_its_token(pause);
             assert!(self.send(commands).is_some(), "a lease holder's pause was refused");
             self.users.queues[queue as usize].whole.pause_queue(ms, self.users.now, true);

@@ -15,7 +15,7 @@ use crate::{
 impl Job {
     pub(super) fn saved_under(&mut self, name: &'static str) -> &mut Saved {
         self.facts.remove(&Fact::Replaced);
-        if self.saved.iter().all(|it| it.name != name) {
+        if self.saved.iter().all(|saved| saved.name != name) {
             self.saved.push(Saved {
                 name,
                 value: None,
@@ -23,19 +23,19 @@ impl Job {
                 retention: Retention::Usual,
             });
         }
-        self.saved.iter_mut().find(|it| it.name == name).unwrap()
+        self.saved.iter_mut().find(|saved| saved.name == name).unwrap()
     }
 
     /// Notes a retry that forgets. After unsaved outcomes, the name may be that of an unsaved step.
     pub(super) fn forget_from(&mut self, name: Option<&str>, version: u32) {
         self.sets.iter_mut().for_each(|set| set.is_unhandled = false);
         let mut is_forgotten = name.is_none();
-        self.saved.retain_mut(|it| {
-            is_forgotten |= Some(it.name) == name && it.name != CHECKPOINT;
-            it.timeout_at.take_if(|_| is_forgotten);
+        self.saved.retain_mut(|saved| {
+            is_forgotten |= Some(saved.name) == name && saved.name != CHECKPOINT;
+            saved.timeout_at.take_if(|_| is_forgotten);
             !is_forgotten
-                || it.retention == Retention::RestartState
-                || it.retention == Retention::UnreadSignal && version >= 10
+                || saved.retention == Retention::RestartState
+                || saved.retention == Retention::UnreadSignal && version >= 10
         });
     }
 
@@ -62,7 +62,7 @@ impl Run {
     /// One of the current or former leases. The handler of a current lease is called now, if the job was prefetched.
     pub(super) fn caller(&mut self, position: usize, is_held: bool) -> Option<usize> {
         let fitting =
-            (0..self.deliveries.len()).filter(|it| self.deliveries[*it].is_held == is_held);
+            (0..self.deliveries.len()).filter(|number| self.deliveries[*number].is_held == is_held);
         let delivery = fitting.cycle().nth(position).filter(|_| self.state.version() >= 7)?;
         self.deliveries[delivery].has_started = true;
         self.users.jobs[self.deliveries[delivery].job].unstarted.retain(|_| !is_held);
@@ -79,17 +79,14 @@ impl Run {
         let target = if name == CHECKPOINT {
             let last = self
                 .state
-                .saved(&delivery.holding.job)
-                .and_then(|it| Some(it.checkpoint()?.number));
+                .saved(&delivery.lease.job)
+                .and_then(|saved| Some(saved.checkpoint()?.number));
             SaveTarget::Checkpoint(last.unwrap_or(0) + 1)
         } else {
             SaveTarget::Step(name.parse().unwrap())
         };
-        let save = Command::Save(Box::new(Save {
-            holding: delivery.holding,
-            target,
-            value: value.clone(),
-        }));
+        let save =
+            Command::Save(Box::new(Save { lease: delivery.lease, target, value: value.clone() }));
         let reply = self.send(self.users.jobs[delivery.job].with_its_token(save));
         let is_read_only = is_held && self.users.jobs[delivery.job].source.is_some();
         let holds = is_read_only || reply.is_some() == is_held;
@@ -99,9 +96,9 @@ impl Run {
             holds,
             "took a former holder's save, or refused its holder's",
         );
-        if let Some(CommandReply::Saved { once: CallEffect::First, .. }) = reply {
+        if let Some(CommandReply::Saved { effect: CallEffect::First, .. }) = reply {
             let job = &mut self.users.jobs[delivery.job];
-            job.saved.retain(|it| (it.name, name) != (CHECKPOINT, CHECKPOINT));
+            job.saved.retain(|saved| (saved.name, name) != (CHECKPOINT, CHECKPOINT));
             job.saved_under(name).value.get_or_insert(value);
             job.facts.insert(Fact::Advanced);
             job.effects.insert(Feature::Saves);
@@ -110,26 +107,26 @@ impl Run {
 
     pub(super) fn wait_for(&mut self, position: usize, name: &'static str, timeout_ms: u64) {
         let Some(delivery) = self.caller(position, true) else { return };
-        let (position, holding) =
-            (self.deliveries[delivery].job, self.deliveries[delivery].holding.clone());
+        let (position, lease) =
+            (self.deliveries[delivery].job, self.deliveries[delivery].lease.clone());
         let wait = Wait {
-            holding,
+            lease,
             name: name.parse().unwrap(),
             timeout_ms,
             keeps_lease: false,
             is_sleep: false,
         };
         let commands = self.users.jobs[position].with_its_token(Command::Wait(Box::new(wait)));
-        let Some(CommandReply::Waited { once, status }) = self.call(commands, vec![]) else {
+        let Some(CommandReply::Waited { effect, status }) = self.call(commands, vec![]) else {
             return;
         };
         let (now, job) = (self.users.now, &mut self.users.jobs[position]);
-        if once == CallEffect::First && job.saved_under(name).timeout_at.is_none() {
+        if effect == CallEffect::First && job.saved_under(name).timeout_at.is_none() {
             job.saved_under(name).timeout_at = Some(now + timeout_ms);
-            job.saved.sort_by_key(|it| it.name == name);
+            job.saved.sort_by_key(|saved| saved.name == name);
         }
         let wait = job.saved_under(name);
-        if once == CallEffect::First {
+        if effect == CallEffect::First {
             wait.retention = Retention::Usual;
         }
         let (is_signalled, timeout_at) = (wait.value.is_some(), wait.timeout_at.unwrap_or(now));
@@ -165,7 +162,7 @@ impl Run {
     /// Checks that a job has woken if it was at one of these waits.
     pub(super) fn expect_wake(&mut self, position: usize, waits: &[&str]) {
         let (now, job) = (self.users.now, &mut self.users.jobs[position]);
-        if job.waiting_for.take_if(|it| waits.contains(it)).is_some() {
+        if job.waiting_for.take_if(|waiting_for| waits.contains(waiting_for)).is_some() {
             job.make_due(now, now);
             // A unique job may have inherited a `Retry-After`. The drain shows that it runs later.
             let holds = self.state.outline(&job.add.job.id).unwrap().state == JobState::Pending
@@ -194,15 +191,22 @@ impl Run {
         job.waiting_for.take_if(|_| job.state != JobState::Scheduled);
         job.saved.retain(|_| job.state != JobState::Completed);
         let view = self.state.saved(&job.add.job.id).unwrap();
-        let named =
-            view.steps().iter().chain(view.signals()).map(|it| (it.name.as_str(), &it.value));
-        let errors = view.errors().map(|it| (it.error.name.as_str(), &it.error.message));
+        let named = view
+            .steps()
+            .iter()
+            .chain(view.signals())
+            .map(|value| (value.name.as_str(), &value.value));
+        let errors = view.errors().map(|error| (error.error.name.as_str(), &error.error.message));
         let read: BTreeMap<_, _> = named
             .chain(errors)
-            .chain(view.checkpoint().map(|it| (CHECKPOINT, &it.value)))
+            .chain(view.checkpoint().map(|checkpoint| (CHECKPOINT, &checkpoint.value)))
             .collect();
-        let holds =
-            read == job.saved.iter().filter_map(|it| Some((it.name, it.value.as_ref()?))).collect();
+        let holds = read
+            == job
+                .saved
+                .iter()
+                .filter_map(|saved| Some((saved.name, saved.value.as_ref()?)))
+                .collect();
         self.users
             .require(SavedWorkStays, holds, || format!("job {position} has the values {read:?}"));
         self.read_mailbox(position, &view);
@@ -211,13 +215,15 @@ impl Run {
     /// Whether a repeat of this wait, signal or message is a new call, because its job has left the state or has begun again.
     pub(super) fn may_have_forgotten(&self, command: &Command) -> bool {
         let (id, causes): (_, &[Fact]) = match command.inner() {
-            Command::Wait(wait) => (&wait.holding.job, &[Fact::Requeued, Fact::Restarted]),
-            Command::WaitWith(it) => (&it.wait.holding.job, &[Fact::Requeued, Fact::Restarted]),
+            Command::Wait(wait) => (&wait.lease.job, &[Fact::Requeued, Fact::Restarted]),
+            Command::WorkflowWait(wait) => {
+                (&wait.wait.lease.job, &[Fact::Requeued, Fact::Restarted])
+            }
             Command::Signal(signal) => (&signal.job, &[Fact::Requeued]),
-            Command::Send(message) => (&message.job, &[]),
+            Command::SendMessage(message) => (&message.job, &[]),
             _ => return false,
         };
         let job = &self.users.jobs[self.users.position(id)];
-        self.state.why(id).is_none() || causes.iter().any(|cause| job.is(*cause))
+        self.state.explain_wait(id).is_none() || causes.iter().any(|cause| job.is(*cause))
     }
 }

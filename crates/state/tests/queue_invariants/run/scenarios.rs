@@ -44,8 +44,8 @@ impl Run {
             ..Filter::default()
         };
         let (jobs, next) = self.state.numbers(&filter, None, 100);
-        assert!(self.operate(Action::OnJobs(Box::new(BulkCommand {
-            asked: "unblock".into(),
+        assert!(self.operate(Action::Bulk(Box::new(BulkCommand {
+            filter_text: "unblock".into(),
             jobs,
             states: filter.states,
             action: BulkAction::RetryIgnoringDependencies,

@@ -23,7 +23,7 @@ impl Job {
 
     /// The item with this name, which moves behind all others.
     pub(super) fn saved_last(&mut self, name: &'static str) -> &mut Saved {
-        self.saved.sort_by_key(|it| it.name == name);
+        self.saved.sort_by_key(|saved| saved.name == name);
         self.saved_under(name)
     }
 }
@@ -35,7 +35,7 @@ impl Run {
 
     pub(super) fn fail_step(&mut self, position: usize, name: &'static str, after: AfterError) {
         let Some(delivery) = self.caller(position, true) else { return };
-        let Delivery { job: position, holding, queue, .. } = self.deliveries[delivery].clone();
+        let Delivery { job: position, lease, queue, .. } = self.deliveries[delivery].clone();
         let retry_in_ms = if let AfterError::Retry(ms) = after { Some(ms) } else { None };
         let (value, step): (_, StepName) = (self.new_value(), name.parse().unwrap());
         let target = SaveTarget::StepError(StepFailure {
@@ -45,9 +45,9 @@ impl Run {
             is_final: retry_in_ms.is_none(),
             retry_in_ms,
         });
-        let save = Save { holding: holding.clone(), target, value: value.clone() };
+        let save = Save { lease: lease.clone(), target, value: value.clone() };
         let reply = self.send_about(position, Command::Save(Box::new(save)));
-        if !matches!(reply, Some(CommandReply::ErrorSaved { once: CallEffect::First, .. })) {
+        if !matches!(reply, Some(CommandReply::ErrorSaved { effect: CallEffect::First, .. })) {
             return;
         }
         let (now, job) = (self.users.now, &mut self.users.jobs[position]);
@@ -68,19 +68,19 @@ impl Run {
             AfterError::Retry(ms) => self.end_delivery(delivery, End::Snooze(ms)),
             AfterError::Handle => {}
             AfterError::Raise => {
-                let mark = Command::MarkAttempt(holding, AttemptMark::Forget(vec![step]));
+                let mark = Command::MarkAttempt(lease, AttemptMark::Forget(vec![step]));
                 self.send_about(position, mark).unwrap();
                 self.end_delivery(delivery, End::FailForGood);
             }
             AfterError::LoseHandler(end) => {
                 job.facts.extend([Fact::Refused, Fact::Unsaved]);
-                let mark = Command::MarkAttempt(holding.clone(), AttemptMark::Unsaved(true));
+                let mark = Command::MarkAttempt(lease.clone(), AttemptMark::Unsaved(true));
                 self.send_about(position, mark).unwrap();
                 self.end_delivery(delivery, end);
-                let outline = self.state.outline(&holding.job).unwrap();
+                let outline = self.state.outline(&lease.job).unwrap();
                 let holds = (outline.state, outline.queue)
                     == (JobState::Failed, Some(queue.name()))
-                    && self.state.can_retry(&holding.job, Dependencies::Ignore).is_err();
+                    && self.state.can_retry(&lease.job, Dependencies::Ignore).is_err();
                 self.users.require_of(position, UnsavedWorkFails, holds, "may run again");
             }
         }
@@ -95,7 +95,8 @@ impl Run {
             value: value.clone(),
             key: value.clone(),
         };
-        if self.call(job.with_its_token(Command::Send(Box::new(message))), vec![]).is_none() {
+        if self.call(job.with_its_token(Command::SendMessage(Box::new(message))), vec![]).is_none()
+        {
             return;
         }
         let (at, job) = (self.users.now, &mut self.users.jobs[position]);
@@ -109,10 +110,10 @@ impl Run {
 
     pub(super) fn receive(&mut self, position: usize, name: &'static str, timeout_ms: u64) {
         let Some(delivery) = self.caller(position, true) else { return };
-        let Delivery { job: position, holding, .. } = self.deliveries[delivery].clone();
-        let receive = Command::WaitWith(Box::new(WorkflowWait {
+        let Delivery { job: position, lease, .. } = self.deliveries[delivery].clone();
+        let receive = Command::WorkflowWait(Box::new(WorkflowWait {
             wait: Wait {
-                holding,
+                lease,
                 name: name.parse().unwrap(),
                 timeout_ms,
                 keeps_lease: false,
@@ -123,16 +124,17 @@ impl Run {
             wake_in_ms: None,
         }));
         let reply = self.call(self.users.jobs[position].with_its_token(receive), vec![]);
-        let Some(CommandReply::Waited { once, status }) = reply else { return };
+        let Some(CommandReply::Waited { effect, status }) = reply else { return };
         // Only the holder can repeat a call that didn't release the job.
         self.calls.pop_if(|_| status != WaitStatus::Waiting);
-        if once == CallEffect::Duplicate {
+        if effect == CallEffect::Duplicate {
             return;
         }
         let (now, job) = (self.users.now, &mut self.users.jobs[position]);
         let timeout_at = *job.saved_under(name).timeout_at.get_or_insert(now + timeout_ms);
-        let oldest = job.messages.iter_mut().find(|it| {
-            (it.topic, it.status) == (TOPIC, MessageStatus::Unread) && it.at <= timeout_at
+        let oldest = job.messages.iter_mut().find(|sent_message| {
+            (sent_message.topic, sent_message.status) == (TOPIC, MessageStatus::Unread)
+                && sent_message.at <= timeout_at
         });
         let expected = match oldest {
             Some(message) => {
@@ -157,21 +159,25 @@ impl Run {
 
     pub(super) fn restart(&mut self, position: usize) {
         let Some(delivery) = self.caller(position, true) else { return };
-        let Delivery { job, holding, .. } = self.deliveries[delivery].clone();
+        let Delivery { job, lease, .. } = self.deliveries[delivery].clone();
         let value = self.new_value();
-        let restart = Command::Restart(Box::new(Restart { holding, value: value.clone() }));
+        let restart = Command::Restart(Box::new(Restart { lease, value: value.clone() }));
         if self.call(self.users.jobs[job].with_its_token(restart), vec![delivery]).is_none() {
             return;
         }
         self.deliveries[delivery].is_held = false;
         let (now, job) = (self.users.now, &mut self.users.jobs[job]);
-        job.saved.retain_mut(|it| {
-            it.timeout_at = None;
-            it.retention == Retention::UnreadSignal
+        job.saved.retain_mut(|saved| {
+            saved.timeout_at = None;
+            saved.retention == Retention::UnreadSignal
         });
         let state = job.saved_under(CHECKPOINT);
         (state.value, state.retention) = (Some(value), Retention::RestartState);
-        for message in job.messages.iter_mut().filter(|it| it.status != MessageStatus::Unread) {
+        for message in job
+            .messages
+            .iter_mut()
+            .filter(|sent_message| sent_message.status != MessageStatus::Unread)
+        {
             message.status = MessageStatus::Past;
         }
         job.attempts = 0;
@@ -188,14 +194,18 @@ impl Run {
             message.status = match (message.status, job.state == JobState::Completed) {
                 (Unread, true) => Dropped,
                 (ReadBy(_), true) | (Dropped, false) => Past,
-                (ReadBy(name), _) if job.saved.iter().all(|it| it.name != name) => Unread,
+                (ReadBy(name), _) if job.saved.iter().all(|saved| saved.name != name) => Unread,
                 (status, _) => status,
             };
         }
-        let values =
-            |status| job.messages.iter().filter(move |it| it.status == status).map(|it| &*it.value);
-        let received = |name| view.waits().find(|it| it.name.as_str() == name)?.value;
-        let holds = values(Unread).eq(view.messages().iter().map(|it| &*it.value))
+        let values = |status| {
+            job.messages
+                .iter()
+                .filter(move |sent_message| sent_message.status == status)
+                .map(|sent_message| &*sent_message.value)
+        };
+        let received = |name| view.waits().find(|wait| wait.name.as_str() == name)?.value;
+        let holds = values(Unread).eq(view.messages().iter().map(|message| &*message.value))
             && values(Dropped).count() as u64 == view.dropped_messages
             && (job.messages.is_empty()
                 || RECEIVE_NAMES.into_iter().all(|name| values(ReadBy(name)).eq(received(name))));

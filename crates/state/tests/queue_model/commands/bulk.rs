@@ -12,8 +12,8 @@ impl Generator {
     /// What came with the fourth version of the rules for jobs that are there.
     pub(super) fn add_changes(&mut self, commands: &mut Vec<Command>) {
         for command in &*commands {
-            if let Command::Add(Add { jobs }) | Command::AddWith(AddWithConditions { jobs, .. }) =
-                command
+            if let Command::Add(Add { jobs })
+            | Command::AddWithConditions(AddWithConditions { jobs, .. }) = command
             {
                 self.numbers += u32::try_from(jobs.len()).unwrap();
             }
@@ -25,7 +25,7 @@ impl Generator {
         }
         if self.one_in(3) {
             let on = self.on_jobs();
-            self.operate(commands, Action::OnJobs(Box::new(on)));
+            self.operate(commands, Action::Bulk(Box::new(on)));
         }
     }
 
@@ -34,7 +34,7 @@ impl Generator {
         let index = self.below(8) as usize;
         if let Some(known) = self.many.iter().rev().nth(index).filter(|_| index < 2) {
             let mut again = known.clone();
-            if let (Action::OnJobs(on), Action::OnJobs(new)) = (&mut again.action, action) {
+            if let (Action::Bulk(on), Action::Bulk(new)) = (&mut again.action, action) {
                 on.jobs = new.jobs;
             }
             commands.push(Command::Operate(again));
@@ -75,9 +75,9 @@ impl Generator {
             .collect();
         jobs.sort_unstable();
         jobs.dedup();
-        let asked = format!("asked {}", self.below(4)).into();
+        let filter_text = format!("asked {}", self.below(4)).into();
         BulkCommand {
-            asked,
+            filter_text,
             jobs,
             states: if self.one_in(3) { vec![JobState::Failed, JobState::Pending] } else { vec![] },
             action: match self.below(5) {

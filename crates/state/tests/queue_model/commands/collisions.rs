@@ -29,7 +29,7 @@ pub(super) struct Recent {
 }
 
 impl Recent {
-    pub(super) fn note(&mut self, grant: &Grant) {
+    pub(super) fn record(&mut self, grant: &Grant) {
         self.grants.drain(..self.grants.len().saturating_sub(8));
         self.grants.push(grant.clone());
     }
@@ -66,7 +66,7 @@ impl Generator {
                 let (release, reason) =
                     (release.clone(), self.one_in(2).then(|| "error 1, a reason".into()));
                 let details = ReleaseWithDetails { release, reason, is_unstarted: !self.one_in(4) };
-                *command = Command::ReleaseWith(Box::new(details));
+                *command = Command::ReleaseWithDetails(Box::new(details));
             }
         }
         // A shortage would keep histories from filling up.
@@ -76,13 +76,13 @@ impl Generator {
         let action = match self.below(24) {
             0 => Action::RetryIgnoringDependencies(self.id()),
             1 => Action::MoveBack { job: self.id(), by: None },
-            2 => Action::OnJobs(Box::new(BulkCommand {
+            2 => Action::Bulk(Box::new(BulkCommand {
                 action: BulkAction::RetryIgnoringDependencies,
                 ..self.on_jobs()
             })),
             3 => {
                 let jobs = (1..400).map(JobNumber).collect();
-                Action::OnJobs(Box::new(BulkCommand {
+                Action::Bulk(Box::new(BulkCommand {
                     action: BulkAction::MoveBack,
                     jobs,
                     ..self.on_jobs()
@@ -123,11 +123,13 @@ impl Generator {
         let (mut conditions, mut mode) = (Conditions { share, ..Conditions::default() }, None);
         conditions.run_max_ms = (self.profile.resumes && self.one_in(3)).then_some(100);
         if self.one_in(2) {
-            let parents = (0..=self.below(2)).filter_map(|_| self.one_of_last(4, |it| &it.jobs));
-            job.depends_on = parents.map(|it| it.0.id).collect();
+            let parents =
+                (0..=self.below(2)).filter_map(|_| self.one_of_last(4, |recent| &recent.jobs));
+            job.depends_on = parents.map(|entry| entry.0.id).collect();
             if self.one_in(3) {
-                job.depends_on
-                    .extend(self.one_of_last(2, |it| &it.failures).map(|it| it.0.holding.job));
+                job.depends_on.extend(
+                    self.one_of_last(2, |recent| &recent.failures).map(|entry| entry.0.lease.job),
+                );
             }
             conditions.depends_min = self.one_in(5).then_some(1);
             self.recent.children.push(job.id.clone());
@@ -172,13 +174,13 @@ impl Generator {
     /// Ends a lease. A unique job often gets another add just before or after that.
     fn settle_recent(&mut self, commands: &mut Vec<Command>) {
         let Some(grant) = self.recent.grants.pop() else { return };
-        let holding = LeaseRef { job: grant.job.clone(), token: grant.token };
+        let lease = LeaseRef { job: grant.job.clone(), token: grant.token };
         let has_key = self.add_with_key_of(commands, &grant.job);
         if self.one_in(8) {
-            commands.push(Command::Start(holding.clone()));
+            commands.push(Command::Start(lease.clone()));
         }
         if has_key && self.one_in(2) {
-            commands.push(Command::PauseShare(PauseShare { holding: holding.clone(), ms: 20 }));
+            commands.push(Command::PauseShare(PauseShare { lease: lease.clone(), ms: 20 }));
         }
         if let Some(share) = grant.share.0.filter(|_| self.one_in(6)) {
             // The share begins another period before the lease ends.
@@ -187,10 +189,12 @@ impl Generator {
         }
         let delay_ms = self.one_of(&[0, 30, 150]);
         commands.push(match self.below(10) {
-            0 | 1 => {
-                Command::Complete(Complete { holding, result: Some("1".into()), then: Vec::new() })
-            }
-            2..=5 => Command::Release(Release { holding, delay_ms }),
+            0 | 1 => Command::Complete(Complete {
+                lease,
+                result: Some("1".into()),
+                follow_ups: Vec::new(),
+            }),
+            2..=5 => Command::Release(Release { lease, delay_ms }),
             _ => {
                 let retry = match self.below(10) {
                     0 if self.has_marks() => Retry::NeverInPlace,
@@ -198,9 +202,7 @@ impl Generator {
                     _ => Retry::After(delay_ms),
                 };
                 let fail =
-                    Fail {
-                        holding, error: Some("€".repeat(self.one_of(&[1, 22])).into()), retry
-                    };
+                    Fail { lease, error: Some("€".repeat(self.one_of(&[1, 22])).into()), retry };
                 self.recent.failures.push((fail.clone(), grant.queue));
                 Command::Fail(fail)
             }
@@ -210,7 +212,8 @@ impl Generator {
 
     /// Returns whether the job is unique.
     fn add_with_key_of(&mut self, commands: &mut Vec<Command>, id: &JobId) -> bool {
-        let Some(known) = self.recent.jobs.iter().rfind(|it| it.0.id == *id && it.2.is_some())
+        let Some(known) =
+            self.recent.jobs.iter().rfind(|entry| entry.0.id == *id && entry.2.is_some())
         else {
             return false;
         };
@@ -232,19 +235,18 @@ impl Generator {
 
     /// Does something with a job that may be a dead letter by now.
     fn follow_failure(&mut self, commands: &mut Vec<Command>) {
-        let Some((fail, queue)) = self.one_of_last(5, |it| &it.failures) else { return };
-        let (job, by) =
-            (fail.holding.job.clone(), self.one_in(2).then(|| "dead_letters_to".into()));
-        let added = self.recent.jobs.iter().rfind(|it| it.0.id == job).cloned();
+        let Some((fail, queue)) = self.one_of_last(5, |recent| &recent.failures) else { return };
+        let (job, by) = (fail.lease.job.clone(), self.one_in(2).then(|| "dead_letters_to".into()));
+        let added = self.recent.jobs.iter().rfind(|entry| entry.0.id == job).cloned();
         match self.below(15) {
             0 | 12 => commands.push(Command::Fail(fail)),
-            1 => commands.extend(added.map(|mut it| {
-                self.trace(&mut it.0);
-                add(vec![it])
+            1 => commands.extend(added.map(|mut entry| {
+                self.trace(&mut entry.0);
+                add(vec![entry])
             })),
             2 => {
                 let queue = if self.one_in(2) { queue } else { self.queue_among(&["a"]) };
-                commands.push(Command::CancelLate(CancelByToken { holding: fail.holding, queue }));
+                commands.push(Command::CancelByToken(CancelByToken { lease: fail.lease, queue }));
             }
             3 | 13 | 14 => {
                 if let Some((mut twin, conditions, mode @ Some(_))) = added {
@@ -280,7 +282,7 @@ impl Generator {
             commands.push(Command::Add(Add { jobs: vec![parent, child] }));
         }
         let few = self.one_of(&[3, 20]);
-        let Some(job) = self.one_of_last(few, |it| &it.children) else { return };
+        let Some(job) = self.one_of_last(few, |recent| &recent.children) else { return };
         let ignores = self.has_marks() && self.one_in(3);
         self.operate(
             commands,

@@ -22,19 +22,22 @@ impl Generator {
                 first.depends_on = others.iter().take(2).map(|job| job.id.clone()).collect();
             }
             let other = match command {
-                Command::Add(Add { jobs }) => Command::AddWith(AddWithConditions {
+                Command::Add(Add { jobs }) => Command::AddWithConditions(AddWithConditions {
                     conditions: self.conditions_of(jobs),
                     jobs: std::mem::take(jobs),
-                    private: self.one_in(3).then(|| self.queue()).into_iter().collect(),
+                    private_queues: self.one_in(3).then(|| self.queue()).into_iter().collect(),
                 }),
-                Command::Complete(complete) if !complete.then.is_empty() => {
-                    let conditions = self.conditions_of(&complete.then);
+                Command::Complete(complete) if !complete.follow_ups.is_empty() => {
+                    let conditions = self.conditions_of(&complete.follow_ups);
                     let complete = complete.clone();
-                    Command::CompleteWith(Box::new(CompleteWithConditions { complete, conditions }))
+                    Command::CompleteWithConditions(Box::new(CompleteWithConditions {
+                        complete,
+                        conditions,
+                    }))
                 }
                 Command::Claim(claim) if !self.one_in(4) => {
                     let (claim, capacity) = (claim.clone(), self.capacity());
-                    Command::ClaimWith(Box::new(ClaimWithCapacity { claim, capacity }))
+                    Command::ClaimWithCapacity(Box::new(ClaimWithCapacity { claim, capacity }))
                 }
                 _ => continue,
             };

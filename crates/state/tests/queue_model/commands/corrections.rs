@@ -55,11 +55,11 @@ impl Generator {
         }
         for name in ["early", "earlier"] {
             let jobs = vec![NewJob { queue: queue.clone(), ..self.short_job(name) }];
-            let private = self.one_in(2).then(|| queue.clone()).into_iter().collect();
-            commands.push(Command::AddWith(AddWithConditions {
+            let private_queues = self.one_in(2).then(|| queue.clone()).into_iter().collect();
+            commands.push(Command::AddWithConditions(AddWithConditions {
                 jobs,
                 conditions: Vec::new(),
-                private,
+                private_queues,
             }));
         }
     }
@@ -87,7 +87,7 @@ impl Generator {
                 states: vec![JobState::Blocked],
                 ..self.on_jobs()
             };
-            self.operate(commands, Action::OnJobs(Box::new(unblock)));
+            self.operate(commands, Action::Bulk(Box::new(unblock)));
         } else if self.one_in(2) {
             commands.push(Command::Cancel(Cancel { job: parent_id }));
         }
@@ -96,9 +96,9 @@ impl Generator {
     /// A local job waits for a later job of its group in another queue, perhaps through a second group. One of the two moves,
     /// perhaps after the first was cancelled.
     fn move_into_line(&mut self, commands: &mut Vec<Command>) {
-        let places =
+        let locations =
             [("waiter", "a", "k"), ("head", "a", "m"), ("tail", "a", "m"), ("latest", "b", "k")];
-        let [mut first, mut head, tail, last] = places.map(|(name, queue, group)| NewJob {
+        let [mut first, mut head, tail, last] = locations.map(|(name, queue, group)| NewJob {
             queue: named(queue),
             group: GroupName::parse(group).ok(),
             ..self.short_job(name)
@@ -107,8 +107,8 @@ impl Generator {
         first.depends_on.push(self.one_of(&[&last, &head, &tail]).id.clone());
         let (moved, to) = self.one_of(&[(&first, "b"), (&last, "a"), (&first, "c")]);
         let (moved, waiter) = (moved.id.clone(), first.id.clone());
-        let reach = QueueRestriction(Arc::new([QueuePattern::parse("*").unwrap()].into()));
-        commands.push(reach.limit(Command::Add(Add { jobs: vec![first, head, tail, last] })));
+        let restriction = QueueRestriction(Arc::new([QueuePattern::parse("*").unwrap()].into()));
+        commands.push(restriction.limit(Command::Add(Add { jobs: vec![first, head, tail, last] })));
         if self.one_in(3) {
             commands.push(Command::Cancel(Cancel { job: waiter }));
         }

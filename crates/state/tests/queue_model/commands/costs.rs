@@ -32,7 +32,7 @@ fn metered() -> QueueName {
 
 impl Costs {
     pub(super) fn learn(&mut self, applied: &ApplyResult) {
-        let views = applied.departed.0.iter().map(|job| job.view());
+        let views = applied.removed_jobs.0.iter().map(|job| job.view());
         self.archive.extend(views.map(|view| (view.number, view.id)));
         self.archive.drain(..self.archive.len().saturating_sub(12));
 
@@ -135,13 +135,15 @@ impl Generator {
 
     fn pause_some_queues(&mut self, commands: &mut Vec<Command>) {
         for command in std::mem::take(commands) {
-            if let Command::Fail(Fail { holding, .. }) | Command::Release(Release { holding, .. }) =
+            if let Command::Fail(Fail { lease, .. }) | Command::Release(Release { lease, .. }) =
                 command.inner()
                 && self.one_in(12)
             {
-                let pause = PauseShare { holding: holding.clone(), ms: self.pause_ms() };
+                let pause = PauseShare { lease: lease.clone(), ms: self.pause_ms() };
                 commands.push(match &command {
-                    Command::Within(within) => within.reach.limit(Command::PauseQueue(pause)),
+                    Command::Restricted(within) => {
+                        within.restriction.limit(Command::PauseQueue(pause))
+                    }
                     _ => Command::PauseQueue(pause),
                 });
             }
@@ -191,7 +193,7 @@ impl Generator {
     /// Adds jobs that soon expire. Some replace a waiting job.
     fn add_metered(&mut self, commands: &mut Vec<Command>) {
         let mut add =
-            AddWithConditions { jobs: vec![], conditions: vec![], private: BTreeSet::new() };
+            AddWithConditions { jobs: vec![], conditions: vec![], private_queues: BTreeSet::new() };
         let mut modes = Vec::new();
         for nth in 0..=self.below(3) {
             let id = format!("metered-{}-{nth}", self.entries).parse().unwrap();
@@ -214,18 +216,22 @@ impl Generator {
     }
 
     fn settle_metered(&mut self, commands: &mut Vec<Command>) {
-        for holding in std::mem::take(&mut self.costs.held) {
+        for lease in std::mem::take(&mut self.costs.held) {
             match self.below(12) {
-                0 | 1 => self.costs.held.push(holding),
-                2..=4 => commands.push(ReleaseWithDetails::undelivered(holding, 0).command()),
+                0 | 1 => self.costs.held.push(lease),
+                2..=4 => commands.push(ReleaseWithDetails::undelivered(lease, 0).command()),
                 5 if self.has_tenth_version() => {
-                    let pause = PauseShare { holding: holding.clone(), ms: self.pause_ms() };
+                    let pause = PauseShare { lease: lease.clone(), ms: self.pause_ms() };
                     commands.push(Command::PauseQueue(pause));
-                    commands.push(Command::Release(Release { holding, delay_ms: 0 }));
+                    commands.push(Command::Release(Release { lease, delay_ms: 0 }));
                 }
                 _ => {
                     let result = Some("[2]".into());
-                    commands.push(Command::Complete(Complete { holding, result, then: vec![] }));
+                    commands.push(Command::Complete(Complete {
+                        lease,
+                        result,
+                        follow_ups: vec![],
+                    }));
                 }
             }
         }
@@ -253,7 +259,7 @@ impl Generator {
                 let parent = self.costs.parents.iter().find(|known| known.0 == id);
                 ArchivedJob { number, id, parent: parent.map(|known| known.1.clone()) }
             });
-            let erase = EraseArchived { asked: "erase".into(), jobs: jobs.collect() };
+            let erase = EraseArchived { filter_text: "erase".into(), jobs: jobs.collect() };
             self.operate(commands, Action::EraseArchived(Box::new(erase)));
         }
     }

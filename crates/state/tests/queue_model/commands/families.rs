@@ -32,7 +32,7 @@ pub(super) struct Families {
 }
 
 impl Families {
-    pub(super) fn note(&mut self, grant: &Grant) {
+    pub(super) fn record(&mut self, grant: &Grant) {
         self.grants.drain(..self.grants.len().saturating_sub(8));
         self.grants.push(grant.clone());
     }
@@ -65,7 +65,7 @@ impl Generator {
     }
 
     pub(super) fn add_families(&mut self, commands: &mut Vec<Command>) {
-        if commands.iter().any(|it| matches!(it, Command::Switch(_))) {
+        if commands.iter().any(|command| matches!(command, Command::SwitchVersion(_))) {
             return;
         }
         // These calls come first, before other commands end their leases.
@@ -89,13 +89,15 @@ impl Generator {
         }
         for command in commands.iter_mut() {
             let odds = match command {
-                Command::Operate(_) | Command::EvictRows(_) | Command::MakeRoom(_) => continue,
+                Command::Operate(_) | Command::EvictRows(_) | Command::EvictFinishedJobs(_) => {
+                    continue;
+                }
                 Command::Cancel(_) => 3,
                 _ => 16,
             };
             if self.one_in(odds) {
                 let queues = self.one_of(&[&["f", "k"][..], &["f", "k"], &["f"], &["k"]]);
-                let patterns = queues.iter().map(|it| it.parse().unwrap()).collect();
+                let patterns = queues.iter().map(|queue| queue.parse().unwrap()).collect();
                 *command = QueueRestriction(Arc::new(patterns)).limit(command.clone());
             }
         }
@@ -119,16 +121,18 @@ impl Generator {
             if self.one_in(2) {
                 self.operate(commands, Action::PurgeQueue(named(queue)));
             }
-            let mut it = ConfigureQueue::from(SetQueue::unchanged(named(queue)));
-            it.placement.is_private = Some(true);
+            let mut configure = ConfigureQueue::from(SetQueue::unchanged(named(queue)));
+            configure.placement.is_private = Some(true);
             if queue != "e" {
-                it.set.max_jobs = self.one_of(&[Patch::Clear, Patch::Clear, Patch::Set(3)]);
-                it.set.max_bytes = if self.one_in(8) { Patch::Set(40) } else { Patch::Clear };
-                it.retries.max_age_ms = self.one_of(&[Patch::Clear, Patch::Clear, Patch::Set(400)]);
-                it.retries.dead_letters_to =
+                configure.set.max_jobs = self.one_of(&[Patch::Clear, Patch::Clear, Patch::Set(3)]);
+                configure.set.max_bytes =
+                    if self.one_in(8) { Patch::Set(40) } else { Patch::Clear };
+                configure.retries.max_age_ms =
+                    self.one_of(&[Patch::Clear, Patch::Clear, Patch::Set(400)]);
+                configure.retries.dead_letters_to =
                     if self.one_in(3) { Patch::Set(named("e")) } else { Patch::Clear };
             }
-            self.operate(commands, Action::ConfigureQueue(Box::new(it)));
+            self.operate(commands, Action::ConfigureQueue(Box::new(configure)));
         }
         self.add_parent(commands);
     }
@@ -139,8 +143,8 @@ impl Generator {
         list(&self.families).iter().nth_back(index).cloned()
     }
 
-    fn note_parent(&mut self, id: &JobId) {
-        self.families.parents.retain(|it| it != id);
+    fn record_parent(&mut self, id: &JobId) {
+        self.families.parents.retain(|job_id| job_id != id);
         self.families.parents.push(id.clone());
     }
 
@@ -173,14 +177,14 @@ impl Generator {
 
     fn continue_batch(&mut self, commands: &mut Vec<Command>) {
         let few = self.one_of(&[2, 2, 8]);
-        if let Some(first) = self.recent(few, |it| &it.batches) {
+        if let Some(first) = self.recent(few, |families| &families.batches) {
             self.send_pages(commands, &first);
         }
     }
 
     /// Sends all items, unless the adder crashes. Pages may overlap, leave a gap, repeat, or belong to another list.
     fn send_pages(&mut self, commands: &mut Vec<Command>, first: &AddChildren) {
-        self.note_parent(&first.parent);
+        self.record_parent(&first.parent);
         let mut offset = 0;
         loop {
             let (mut page, count) = (first.clone(), self.one_of(&[0, 1, 2, 2, 3, 3]));
@@ -225,8 +229,9 @@ impl Generator {
             51 => job.depends_on.push(self.id()),
             52 => job.tags = [("unique".to_owned(), "k".to_owned())].into(),
             53 => {
-                job.tags =
-                    (0..15 + self.below(2)).map(|it| (it.to_string(), String::new())).collect();
+                job.tags = (0..15 + self.below(2))
+                    .map(|number| (number.to_string(), String::new()))
+                    .collect();
             }
             _ => {}
         }
@@ -235,67 +240,66 @@ impl Generator {
 
     /// Runs one attempt of a parent or a child. Every third child is a parent, too.
     fn run_member(&mut self, commands: &mut Vec<Command>, grant: Grant) {
-        let holding = LeaseRef { job: grant.job, token: grant.token };
-        let traits: u32 = holding.job.as_str().bytes().map(u32::from).sum();
-        let is_parent = !holding.job.as_str().starts_with("child") || traits.is_multiple_of(3);
+        let lease = LeaseRef { job: grant.job, token: grant.token };
+        let traits: u32 = lease.job.as_str().bytes().map(u32::from).sum();
+        let is_parent = !lease.job.as_str().starts_with("child") || traits.is_multiple_of(3);
         let names = if is_parent { &["a", "items"][(traits % 2) as usize..] } else { &[] };
         for (name, position) in names.iter().zip(0..) {
             let total = [2, 3, 1, 2, 0, 4, 1][(traits + position) as usize % 7];
-            let owner = SetOwner::Lease(holding.token);
-            let first = empty_page(holding.job.clone(), owner, name, total);
+            let owner = SetOwner::Lease(lease.token);
+            let first = empty_page(lease.job.clone(), owner, name, total);
             if self.one_in(10) {
-                self.use_lease(commands, &holding);
+                self.use_lease(commands, &lease);
             }
             if self.one_in(10) {
                 // A replay whose page the leader has rejected.
-                return commands.push(Command::Release(Release { holding, delay_ms: 10 }));
+                return commands.push(Command::Release(Release { lease, delay_ms: 10 }));
             }
             self.send_pages(commands, &first);
             if !self.one_in(5) {
-                commands.push(self.wait_for_set(holding.clone(), first.name));
+                commands.push(self.wait_for_set(lease.clone(), first.name));
             }
         }
-        self.families.ended.push(CancelByToken { holding: holding.clone(), queue: grant.queue });
+        self.families.ended.push(CancelByToken { lease: lease.clone(), queue: grant.queue });
         let command = match self.below(20) {
-            0 => Command::SetLease(SetLease { holding, lease_ms: 0 }),
-            1 if is_parent => Command::Restart(Box::new(Restart { holding, value: "1".into() })),
+            0 => Command::SetLease(SetLease { lease, lease_ms: 0 }),
+            1 if is_parent => Command::Restart(Box::new(Restart { lease, value: "1".into() })),
             2 => return,
-            3..=6 if is_parent => Command::Release(Release { holding, delay_ms: 10 }),
+            3..=6 if is_parent => Command::Release(Release { lease, delay_ms: 10 }),
             roll if roll < if is_parent { 17 } else { 10 } => {
                 let mark = if self.one_in(6) {
                     AttemptMark::Unsaved(true)
                 } else {
                     let listed = names.iter().filter(|_| self.one_in(2));
-                    AttemptMark::Forget(listed.map(|it| it.parse().unwrap()).collect())
+                    AttemptMark::Forget(listed.map(|listed| listed.parse().unwrap()).collect())
                 };
-                commands.push(Command::MarkAttempt(holding.clone(), mark));
+                commands.push(Command::MarkAttempt(lease.clone(), mark));
                 let error = Some("€".repeat(self.one_of(&[1, 90])).into());
                 let retry = self.one_of(&[Retry::Never, Retry::Never, Retry::After(0)]);
-                Command::Fail(Fail { holding, error, retry })
+                Command::Fail(Fail { lease, error, retry })
             }
             _ => {
                 let mut result = (!self.one_in(4)).then(|| traits.to_string().into());
                 if self.profile.version >= 9 && self.one_in(3) {
                     let progress = Some(super::text_note(self.one_of(&[1, 1, 2])));
-                    let beat = HeartbeatItem { holding: holding.clone(), lease_ms: None, progress };
+                    let item = HeartbeatItem { lease: lease.clone(), lease_ms: None, progress };
                     commands
-                        .push(Command::Heartbeat(Heartbeat { worker: None, items: vec![beat] }));
+                        .push(Command::Heartbeat(Heartbeat { worker: None, items: vec![item] }));
                     result = self.one_in(2).then(|| "\"text\"".into()).or(result);
                 }
-                Command::Complete(Complete { holding, result, then: Vec::new() })
+                Command::Complete(Complete { lease, result, follow_ups: Vec::new() })
             }
         };
         commands.push(command);
     }
 
-    fn wait_for_set(&mut self, holding: LeaseRef, name: StepName) -> Command {
+    fn wait_for_set(&mut self, lease: LeaseRef, name: StepName) -> Command {
         let timeout_ms = self.one_of(&[0, 30, 150, 900, u64::MAX, u64::MAX]);
-        let wait =
-            Wait { holding, name, timeout_ms, is_sleep: false, keeps_lease: self.one_in(10) };
+        let wait = Wait { lease, name, timeout_ms, is_sleep: false, keeps_lease: self.one_in(10) };
         if self.one_in(10) {
             return Command::Wait(Box::new(wait));
         }
-        Command::WaitWith(Box::new(WorkflowWait {
+        Command::WorkflowWait(Box::new(WorkflowWait {
             topics: self.one_in(30).then(|| wait.name.clone()).into_iter().collect(),
             wait,
             closes: false,
@@ -306,9 +310,9 @@ impl Generator {
     /// What an operator does to a parent, a batch or a child.
     fn manage_family(&mut self, commands: &mut Vec<Command>) {
         let member = if self.one_in(3) {
-            self.recent(12, |it| &it.children)
+            self.recent(12, |families| &families.children)
         } else {
-            self.recent(5, |it| &it.parents)
+            self.recent(5, |families| &families.parents)
         };
         let Some(job) = member else { return };
         let (queue, name) = (named(self.one_of(&["f", "k", "k"])), self.one_of(&["a", "items"]));
@@ -330,8 +334,14 @@ impl Generator {
                 Action::RetryJob(job)
             }
             7 => Action::PurgeQueue(queue),
-            8 | 9 => return commands.extend(self.recent(8, |it| &it.sets).map(Command::EvictRows)),
-            10 => return commands.extend(self.recent(4, |it| &it.ended).map(Command::CancelLate)),
+            8 | 9 => {
+                return commands
+                    .extend(self.recent(8, |families| &families.sets).map(Command::EvictRows));
+            }
+            10 => {
+                return commands
+                    .extend(self.recent(4, |families| &families.ended).map(Command::CancelByToken));
+            }
             11 => {
                 let signal = Signal { job, name, value: "1".into() };
                 return commands.push(Command::Signal(Box::new(signal)));
@@ -353,8 +363,8 @@ impl Generator {
                 Action::RetryFrom { job, from, dependencies: Dependencies::Await }
             }
             27 => {
-                let room = EvictFinishedJobs { most: 600, with_results: false };
-                return commands.extend([cancel, Command::MakeRoom(room)]);
+                let eviction = EvictFinishedJobs { max_jobs: 600, with_results: false };
+                return commands.extend([cancel, Command::EvictFinishedJobs(eviction)]);
             }
             28..=32 if self.profile.version >= 9 => {
                 Action::RetryOnly { job, names: vec![name], dependencies: Dependencies::Await }
@@ -367,7 +377,8 @@ impl Generator {
 
 /// The first page of a set, without items.
 fn empty_page(parent: JobId, owner: SetOwner, name: &str, total: u32) -> AddChildren {
-    let add = AddWithConditions { jobs: Vec::new(), conditions: Vec::new(), private: [].into() };
+    let add =
+        AddWithConditions { jobs: Vec::new(), conditions: Vec::new(), private_queues: [].into() };
     let (name, digest) = (name.parse().unwrap(), Some("digest".into()));
     AddChildren { parent, owner, name, total, digest, offset: 0, add }
 }

@@ -11,23 +11,23 @@ use super::Generator;
 impl Generator {
     pub(super) fn add_giving_up(&mut self, commands: &mut Vec<Command>) {
         for command in std::mem::take(commands) {
-            if let Command::Fail(Fail { holding, .. }) | Command::Release(Release { holding, .. }) =
+            if let Command::Fail(Fail { lease, .. }) | Command::Release(Release { lease, .. }) =
                 &command
                 && self.one_in(3)
             {
                 let lease_ms = [0, 0, 1, 150, 2_000][self.below(5) as usize];
-                commands.push(Command::SetLease(SetLease { holding: holding.clone(), lease_ms }));
+                commands.push(Command::SetLease(SetLease { lease: lease.clone(), lease_ms }));
             }
             commands.push(command);
         }
         if self.one_in(3) {
-            commands.push(Command::CancelLate(CancelByToken {
-                holding: self.holding(),
+            commands.push(Command::CancelByToken(CancelByToken {
+                lease: self.holding(),
                 queue: self.queue(),
             }));
         }
         for nth in 0..self.below(3) {
-            commands.push(Command::AddTo(Box::new(self.add_to(nth))));
+            commands.push(Command::AddToExistingQueue(Box::new(self.add_to(nth))));
         }
         if self.one_in(3) {
             let configure = self.configure_policy();

@@ -35,7 +35,7 @@ impl Generator {
                 queue: self.queue(),
                 limit: [0, 1, 2, 1_000, 1_001][self.below(5) as usize],
             }),
-            _ => Action::BoundDeadLetters(SetDeadLetterLimits {
+            _ => Action::SetDeadLetterLimits(SetDeadLetterLimits {
                 jobs_max: [None, Some(2), Some(100), Some(100), Some(1 << 53)]
                     [self.below(5) as usize],
                 bytes_max: [None, Some(40), Some(1 << 20), Some(1 << 20)][self.below(4) as usize],

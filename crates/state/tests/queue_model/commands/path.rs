@@ -39,9 +39,10 @@ impl Generator {
         if self.entries < self.profile.path_from {
             return self.prepare_switch(commands);
         }
-        let has_switch = commands.iter().any(|it| matches!(it, Command::Switch(_)));
+        let has_switch =
+            commands.iter().any(|command| matches!(command, Command::SwitchVersion(_)));
         if self.entries == self.profile.path_from {
-            commands.insert(0, Command::Switch(Version(self.profile.version)));
+            commands.insert(0, Command::SwitchVersion(Version(self.profile.version)));
         }
         let Profile { has_workflows, has_children, resumes, .. } = self.profile;
         if has_switch || !(has_workflows || has_children || resumes) {
@@ -49,8 +50,8 @@ impl Generator {
         }
         for command in std::mem::take(commands) {
             let odds = if has_workflows { 5 } else { 12 };
-            if let Some(holding) = holder_of(&command).filter(|_| self.one_in(odds)) {
-                self.ask_to_proceed(commands, holding);
+            if let Some(lease) = holder_of(&command).filter(|_| self.one_in(odds)) {
+                self.ask_to_proceed(commands, lease);
             }
             commands.push(command);
         }
@@ -73,14 +74,14 @@ impl Generator {
             commands.push(add(job.clone()));
         }
 
-        if let Some(holding) = self.holdings.iter().rfind(|it| it.job == job).cloned() {
+        if let Some(lease) = self.holdings.iter().rfind(|lease| lease.job == job).cloned() {
             for _ in 0..=self.below(3) {
-                self.ask_to_proceed(commands, &holding);
+                self.ask_to_proceed(commands, &lease);
             }
             commands.push(match self.below(8) {
-                0 => Command::Fail(Fail { holding, error: None, retry: Retry::Never }),
-                1 => Command::Wait(Box::new(Wait { timeout_ms: 10, ..self.new_wait(holding) })),
-                _ => Command::Release(Release { holding, delay_ms: 0 }),
+                0 => Command::Fail(Fail { lease, error: None, retry: Retry::Never }),
+                1 => Command::Wait(Box::new(Wait { timeout_ms: 10, ..self.new_wait(lease) })),
+                _ => Command::Release(Release { lease, delay_ms: 0 }),
             });
             commands.extend(self.one_in(8).then(|| Command::Cancel(Cancel { job: job.clone() })));
             self.operate(commands, Action::RetryJob(job));
@@ -105,21 +106,22 @@ impl Generator {
     /// Has a job wait without topics, and sends it a message that only version 10 gives to such a wait.
     fn prepare_switch(&mut self, commands: &mut Vec<Command>) {
         let job: JobId = "early".parse().unwrap();
-        let holding = self.holdings.iter().rfind(|it| it.job == job).cloned();
-        match (self.profile.path_from - self.entries, holding) {
+        let lease = self.holdings.iter().rfind(|lease| lease.job == job).cloned();
+        match (self.profile.path_from - self.entries, lease) {
             (2, _) => commands.extend([add(job), self.claim_deployed()]),
-            (1, Some(holding)) => {
-                let wait = Wait { keeps_lease: false, ..self.new_wait(holding) };
+            (1, Some(lease)) => {
+                let wait = Wait { keeps_lease: false, ..self.new_wait(lease) };
                 let topic = if self.one_in(5) { self.step_name() } else { wait.name.clone() };
                 let message = SendMessage { job, topic, value: "1".into(), key: "early".into() };
-                let calls = [Command::Wait(Box::new(wait)), Command::Send(Box::new(message))];
+                let calls =
+                    [Command::Wait(Box::new(wait)), Command::SendMessage(Box::new(message))];
                 commands.splice(..0, calls);
             }
             _ => {}
         }
     }
 
-    fn ask_to_proceed(&mut self, commands: &mut Vec<Command>, holding: &LeaseRef) {
+    fn ask_to_proceed(&mut self, commands: &mut Vec<Command>, lease: &LeaseRef) {
         let next = match self.below(8) {
             0 => NextCall::End,
             1 | 2 => NextCall::Wait(name(self.one_of(&WAITS))),
@@ -129,8 +131,7 @@ impl Generator {
             },
         };
         let report = (!self.one_in(6)).then(|| self.report());
-        let proceed =
-            Proceed { holding: holding.clone(), next, report, keeps_lease: self.one_in(2) };
+        let proceed = Proceed { lease: lease.clone(), next, report, keeps_lease: self.one_in(2) };
         let mut command = Command::Proceed(Box::new(proceed));
         if self.one_in(10) {
             let pattern = self.one_of(&["w", "f", "a"]).parse().unwrap();
@@ -141,33 +142,33 @@ impl Generator {
         commands.push(command);
         // Otherwise a stopped job would wait for most of its turn.
         if self.one_in(3) {
-            self.operate(commands, Action::RetryJob(holding.job.clone()));
+            self.operate(commands, Action::RetryJob(lease.job.clone()));
         }
     }
 
     /// The calls of a run that has made none, some or all.
     fn report(&mut self) -> RunReport {
-        let steps = STEPS.map(|it| (OutcomeKind::Step, name(it)));
-        let waits = WAITS.map(|it| (OutcomeKind::Wait, name(it)));
+        let steps = STEPS.map(|text| (OutcomeKind::Step, name(text)));
+        let waits = WAITS.map(|text| (OutcomeKind::Wait, name(text)));
         let odds = self.one_of(&[1, 2, 2, 5, 100]);
         let called = steps.into_iter().chain(waits).filter(|_| !self.one_in(odds)).collect();
         let changed: &[&str] =
             self.one_of(&[&[][..], &[], &[], &[], &["a"], &["new", "x"], &["new*"], &["*"]]);
-        RunReport { called, changed: changed.iter().map(|it| name(it)).collect() }
+        RunReport { called, changed: changed.iter().map(|text| name(text)).collect() }
     }
 }
 
 /// The lease under which a run saves, waits or ends.
 fn holder_of(command: &Command) -> Option<&LeaseRef> {
     match command.inner() {
-        Command::Save(it) => Some(&it.holding),
-        Command::Wait(it) => Some(&it.holding),
-        Command::WaitWith(it) => Some(&it.wait.holding),
-        Command::Restart(it) => Some(&it.holding),
-        Command::Release(it) => Some(&it.holding),
-        Command::SetLease(it) => Some(&it.holding),
-        Command::Complete(it) => Some(&it.holding),
-        Command::MarkAttempt(holding, _) => Some(holding),
+        Command::Save(save) => Some(&save.lease),
+        Command::Wait(wait) => Some(&wait.lease),
+        Command::WorkflowWait(wait) => Some(&wait.wait.lease),
+        Command::Restart(restart) => Some(&restart.lease),
+        Command::Release(release) => Some(&release.lease),
+        Command::SetLease(set_lease) => Some(&set_lease.lease),
+        Command::Complete(complete) => Some(&complete.lease),
+        Command::MarkAttempt(lease, _) => Some(lease),
         _ => None,
     }
 }

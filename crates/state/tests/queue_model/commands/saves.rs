@@ -13,18 +13,18 @@ impl Generator {
     /// Puts most calls just before the end of an attempt, where they meet the other features.
     pub(super) fn add_saves(&mut self, commands: &mut Vec<Command>) {
         let others = std::mem::take(commands);
-        if let Some(holding) = self.holdings.last().cloned().filter(|_| self.one_in(2)) {
-            self.use_lease(commands, &holding);
+        if let Some(lease) = self.holdings.last().cloned().filter(|_| self.one_in(2)) {
+            self.use_lease(commands, &lease);
         }
         for command in others {
-            let holding = match &command {
-                Command::Complete(it) => Some(&it.holding),
-                Command::Fail(it) => Some(&it.holding),
-                Command::ReleaseWith(it) => Some(&it.release.holding),
+            let lease = match &command {
+                Command::Complete(complete) => Some(&complete.lease),
+                Command::Fail(fail) => Some(&fail.lease),
+                Command::ReleaseWithDetails(release) => Some(&release.release.lease),
                 _ => None,
             };
-            if let Some(holding) = holding.filter(|_| self.one_in(3)) {
-                self.use_lease(commands, holding);
+            if let Some(lease_ref) = lease.filter(|_| self.one_in(3)) {
+                self.use_lease(commands, lease_ref);
             }
             commands.push(command);
         }
@@ -44,10 +44,10 @@ impl Generator {
         self.one_of(&["1", "1", "[2]"]).into()
     }
 
-    pub(super) fn new_wait(&mut self, holding: LeaseRef) -> Wait {
+    pub(super) fn new_wait(&mut self, lease: LeaseRef) -> Wait {
         let timeout_ms = self.one_of(&[0, 30, 30, 150, 150, 900, 900, u64::MAX]);
         Wait {
-            holding,
+            lease,
             name: self.step_name(),
             timeout_ms,
             is_sleep: self.one_in(3),
@@ -55,28 +55,27 @@ impl Generator {
         }
     }
 
-    pub(super) fn use_lease(&mut self, commands: &mut Vec<Command>, holding: &LeaseRef) {
+    pub(super) fn use_lease(&mut self, commands: &mut Vec<Command>, lease: &LeaseRef) {
         for _ in 0..self.below(4) {
             let target = if self.one_in(2) {
                 SaveTarget::Step(self.step_name())
             } else {
                 SaveTarget::Checkpoint(self.one_of(&[0, 1, 1, 1, 2, 2, 3]))
             };
-            let save = Save { holding: holding.clone(), target, value: self.saved_value() };
+            let save = Save { lease: lease.clone(), target, value: self.saved_value() };
             commands.push(Command::Save(Box::new(save)));
         }
         match self.below(6) {
             0 if self.entries.is_multiple_of(2) => commands.push(Command::Fail(Fail {
-                holding: holding.clone(),
+                lease: lease.clone(),
                 error: None,
                 retry: Retry::WorkerGone,
             })),
             0 => {
-                commands
-                    .push(Command::SetLease(SetLease { holding: holding.clone(), lease_ms: 0 }));
+                commands.push(Command::SetLease(SetLease { lease: lease.clone(), lease_ms: 0 }));
             }
             1 | 2 => {
-                let wait = self.new_wait(holding.clone());
+                let wait = self.new_wait(lease.clone());
                 self.waits.push(wait.clone());
                 commands.push(Command::Wait(Box::new(wait)));
             }
@@ -89,10 +88,10 @@ impl Generator {
         let index = self.below(4) as usize;
         let recent = self.waits.iter().nth_back(index).cloned().filter(|_| self.one_in(2));
         let wait = recent.unwrap_or_else(|| {
-            let holding = LeaseRef { job: self.id(), ..self.holding() };
-            self.new_wait(holding)
+            let lease = LeaseRef { job: self.id(), ..self.holding() };
+            self.new_wait(lease)
         });
-        let job = wait.holding.job.clone();
+        let job = wait.lease.job.clone();
         match self.below(10) {
             0 => commands.push(Command::Wait(Box::new(wait))),
             1 => {

@@ -22,10 +22,10 @@ impl Generator {
                 }
                 job.lease_ms = None;
                 job.max_attempts = Some(2);
-                self.note_next(number, next);
+                self.record_next(number, next);
                 let set = SetSchedule {
                     schedule,
-                    times: Recurrence::Every(if self.one_in(4) { 2_000 } else { 1_000 }),
+                    recurrence: Recurrence::Every(if self.one_in(4) { 2_000 } else { 1_000 }),
                     job,
                     conditions: Conditions::default(),
                     missed: MissedRunPolicy::Last,
@@ -36,7 +36,7 @@ impl Generator {
                 self.operate(commands, Action::SetSchedule(Box::new(set)));
             }
             3 => {
-                self.note_next(number, next);
+                self.record_next(number, next);
                 let (is_paused, next) = (self.one_in(3), Some(WallMs(next)));
                 self.operate(commands, Action::PauseSchedule { schedule, is_paused, next });
             }
@@ -55,17 +55,17 @@ impl Generator {
                 let times = (0..self.below(4)).map(|nth| first + u64::from(nth));
                 let times = times.map(|at| (WallMs(at), id(at))).collect();
                 let next = from + 10 + u64::from(self.below(90));
-                self.note_next(number, next);
+                self.record_next(number, next);
                 let (from, next) = (WallMs(from), Some(WallMs(next)));
                 let missed = u64::from(self.below(2));
                 let fire = FireSchedule { schedule, from, times, missed, next };
-                commands.push(Command::Fire(Box::new(fire)));
+                commands.push(Command::FireSchedule(Box::new(fire)));
             }
             _ => {}
         }
     }
 
-    fn note_next(&mut self, number: u32, next: u64) {
+    fn record_next(&mut self, number: u32, next: u64) {
         let known = self.times.entry(number).or_default();
         *known = [next, known[0]];
     }

@@ -16,14 +16,18 @@ const KEEP: SetPlacement = SetPlacement { is_private: None, reserve_after_ms: Pa
 
 fn add(list: Vec<(NewJob, Conditions)>) -> Command {
     let (jobs, conditions) = list.into_iter().unzip();
-    Command::AddWith(AddWithConditions { jobs, conditions, private: BTreeSet::new() })
+    Command::AddWithConditions(AddWithConditions {
+        jobs,
+        conditions,
+        private_queues: BTreeSet::new(),
+    })
 }
 
 impl Generator {
     /// Sets limits, pauses shares, and adds jobs for them.
     pub(super) fn add_share_limits(&mut self, commands: &mut Vec<Command>) {
         for command in std::mem::take(commands) {
-            if let Command::Fail(Fail { holding, .. }) | Command::Release(Release { holding, .. }) =
+            if let Command::Fail(Fail { lease, .. }) | Command::Release(Release { lease, .. }) =
                 &command
                 && self.one_in(4)
             {
@@ -31,7 +35,7 @@ impl Generator {
                     0 => [0, DAY_MS + 1][self.below(2) as usize],
                     _ => 1 + u64::from(self.below(400)),
                 };
-                commands.push(Command::PauseShare(PauseShare { holding: holding.clone(), ms }));
+                commands.push(Command::PauseShare(PauseShare { lease: lease.clone(), ms }));
             }
             commands.push(command);
         }
@@ -158,7 +162,7 @@ impl Generator {
             ..self.claim()
         };
         let capacity = [("cores".into(), Resource::Amount(3))].into();
-        commands.push(Command::ClaimWith(Box::new(ClaimWithCapacity { claim, capacity })));
+        commands.push(Command::ClaimWithCapacity(Box::new(ClaimWithCapacity { claim, capacity })));
         self.pause_briefly(commands, queue, paused);
     }
 }

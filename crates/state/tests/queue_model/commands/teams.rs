@@ -34,25 +34,25 @@ impl Generator {
         if [self.profile.teams_from, self.profile.marks_from].contains(&self.entries)
             && self.has_marks()
         {
-            commands.push(Command::Switch(Version(self.version_with_marks())));
+            commands.push(Command::SwitchVersion(Version(self.version_with_marks())));
         } else if self.entries == self.profile.teams_from {
-            commands.push(Command::Switch(Version(6)));
+            commands.push(Command::SwitchVersion(Version(6)));
         }
         for command in without_teams {
             self.take_id_of_run(commands, &command);
-            if let Command::Fire(fire) = &command
+            if let Command::FireSchedule(fire) = &command
                 && !fire.times.is_empty()
                 && self.one_in(6)
             {
                 let tags = [("schedule".to_owned(), fire.schedule.to_string())].into();
                 let jobs = vec![NewJob { tags, ..self.short_job("tagged") }];
-                commands.push(self.of_a_team(Command::Add(Add { jobs })));
+                commands.push(self.for_a_team(Command::Add(Add { jobs })));
             }
             let is_repeated =
-                matches!(command, Command::CompleteWith(_) | Command::CompleteUnique(_))
+                matches!(command, Command::CompleteWithConditions(_) | Command::CompleteUnique(_))
                     && self.one_in(2);
             let again = is_repeated.then(|| reach(self.team()).limit(command.clone()));
-            commands.push(if self.one_in(2) { self.of_a_team(command) } else { command });
+            commands.push(if self.one_in(2) { self.for_a_team(command) } else { command });
             commands.extend(again);
         }
         if self.one_in(12) {
@@ -77,22 +77,23 @@ impl Generator {
     }
 
     /// New jobs mostly come from a team that has their queues. Else the team is any, and may put them into its own queue.
-    fn of_a_team(&mut self, mut command: Command) -> Command {
+    fn for_a_team(&mut self, mut command: Command) -> Command {
         let jobs: &mut [NewJob] = match &mut command {
-            Command::Add(Add { jobs }) | Command::AddWith(AddWithConditions { jobs, .. }) => jobs,
-            Command::CompleteWith(with) => &mut with.complete.then,
+            Command::Add(Add { jobs })
+            | Command::AddWithConditions(AddWithConditions { jobs, .. }) => jobs,
+            Command::CompleteWithConditions(with) => &mut with.complete.follow_ups,
             Command::AddUnique(unique) => &mut unique.add.jobs,
-            Command::CompleteUnique(unique) => &mut unique.with.complete.then,
-            Command::AddTo(add) => std::slice::from_mut(&mut add.job),
+            Command::CompleteUnique(unique) => &mut unique.with.complete.follow_ups,
+            Command::AddToExistingQueue(add) => std::slice::from_mut(&mut add.job),
             Command::Complete(_)
             | Command::SetLease(_)
-            | Command::CancelLate(_)
+            | Command::CancelByToken(_)
             | Command::PauseShare(_)
             | Command::Start(_)
             | Command::Heartbeat(_)
             | Command::Fail(_)
             | Command::Release(_)
-            | Command::ReleaseWith(_)
+            | Command::ReleaseWithDetails(_)
             | Command::Save(_)
             | Command::Wait(_)
             | Command::Signal(_)
@@ -120,7 +121,7 @@ impl Generator {
     /// Sometimes a job gets the id of a schedule's run just before that run, and seldom another job gets the other id, too.
     fn take_id_of_run(&mut self, commands: &mut Vec<Command>, command: &Command) {
         let id = match command {
-            Command::Fire(fire) => fire.times.first().map(|time| &time.1),
+            Command::FireSchedule(fire) => fire.times.first().map(|time| &time.1),
             Command::Operate(Operation { action: Action::RunSchedule { job, .. }, .. }) => {
                 Some(job)
             }
@@ -130,7 +131,7 @@ impl Generator {
         let other = self.one_in(2).then(|| JobId::parse(&format!("{id}:{}", self.clock)).unwrap());
         for id in other.into_iter().chain([id.clone()]) {
             let job = NewJob { queue: self.queue(), expires_in_ms: Some(100), ..NewJob::plain(id) };
-            commands.push(self.of_a_team(Command::Add(Add { jobs: vec![job] })));
+            commands.push(self.for_a_team(Command::Add(Add { jobs: vec![job] })));
         }
     }
 
@@ -145,7 +146,7 @@ impl Generator {
         });
         first.depends_on = vec![second.id.clone()];
         let (job, queue) = (first.id.clone(), second.queue.clone());
-        commands.push(self.of_a_team(Command::Add(Add { jobs: vec![first, second] })));
+        commands.push(self.for_a_team(Command::Add(Add { jobs: vec![first, second] })));
         if self.one_in(3) {
             self.move_job(commands, job.clone(), queue);
         }
@@ -164,7 +165,7 @@ impl Generator {
         });
         local.queue = first.queue.clone();
         let add = |job: &NewJob| Command::Add(Add { jobs: vec![job.clone()] });
-        commands.extend([add(&first), self.of_a_team(add(&local)), add(&last)]);
+        commands.extend([add(&first), self.for_a_team(add(&local)), add(&last)]);
         commands.push(Command::Cancel(Cancel { job: first.id }));
         commands.push(Command::Claim(Claim {
             queues: vec![last.queue.clone()],

@@ -35,7 +35,7 @@ impl Generator {
                 return;
             }
             11 | 12 => self.audit(),
-            13 | 14 => Action::NoteTokenUse {
+            13 | 14 => Action::RecordTokenUse {
                 secret: SecretHash([self.below(20).try_into().unwrap(); 32]),
                 is_exposed: self.one_in(3),
             },

@@ -25,9 +25,9 @@ fn apart(list: Vec<Keyed>) -> (Vec<NewJob>, Vec<Conditions>, Vec<Option<OnDuplic
 
 pub(super) fn add(list: Vec<Keyed>) -> Command {
     let (jobs, conditions, modes) = apart(list);
-    let add = AddWithConditions { jobs, conditions, private: BTreeSet::new() };
+    let add = AddWithConditions { jobs, conditions, private_queues: BTreeSet::new() };
     if modes.is_empty() {
-        return Command::AddWith(add);
+        return Command::AddWithConditions(add);
     }
     Command::AddUnique(Box::new(AddUnique { add, modes }))
 }
@@ -39,7 +39,7 @@ impl Generator {
             if self.one_in(12) {
                 commands.push(add(self.keyed_list()));
             }
-            if let Command::Fire(fire) = &command
+            if let Command::FireSchedule(fire) = &command
                 && let Some((_, id)) = fire.times.first()
                 && self.one_in(8)
             {
@@ -61,12 +61,13 @@ impl Generator {
     /// The first follow-up job often has the key of the job that completes.
     fn complete_unique(&mut self, complete: Complete) -> Command {
         let mut list = self.keyed_list();
-        let own = self.keyed.iter().rfind(|it| it.0.id == complete.holding.job);
+        let own = self.keyed.iter().rfind(|entry| entry.0.id == complete.lease.job);
         if let Some(own) = own.map(|own| own.0.clone()) {
             list[0] = self.with_key_of(&own);
         }
-        let (then, conditions, modes) = apart(list);
-        let with = CompleteWithConditions { complete: Complete { then, ..complete }, conditions };
+        let (follow_ups, conditions, modes) = apart(list);
+        let with =
+            CompleteWithConditions { complete: Complete { follow_ups, ..complete }, conditions };
         Command::CompleteUnique(Box::new(CompleteUnique { with, modes }))
     }
 

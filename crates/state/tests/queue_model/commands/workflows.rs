@@ -25,7 +25,7 @@ fn dead_letter_queue() -> QueueName {
 
 impl Generator {
     pub(super) fn add_workflows(&mut self, commands: &mut Vec<Command>) {
-        if commands.iter().any(|it| matches!(it, Command::Switch(_))) {
+        if commands.iter().any(|command| matches!(command, Command::SwitchVersion(_))) {
             return;
         }
         // These calls come first, before other commands end their leases.
@@ -34,20 +34,21 @@ impl Generator {
         if self.entries % ENTRIES_PER_JOB == 1 {
             self.begin_workflow(commands, id.clone());
         }
-        let own = self.holdings.iter().rfind(|it| it.job == id).cloned();
+        let own = self.holdings.iter().rfind(|lease| lease.job == id).cloned();
         let other =
-            self.holdings.iter().rfind(|it| it.job != id).cloned().filter(|_| self.one_in(4));
-        for holding in own.into_iter().chain(other) {
+            self.holdings.iter().rfind(|lease| lease.job != id).cloned().filter(|_| self.one_in(4));
+        for lease in own.into_iter().chain(other) {
             for _ in 0..self.below(7) {
-                self.call_in_attempt(commands, &holding);
+                self.call_in_attempt(commands, &lease);
             }
-            self.end_workflow_attempt(commands, holding.clone());
+            self.end_workflow_attempt(commands, lease.clone());
             for _ in 0..self.below(3) {
-                commands.push(self.input_for(holding.job.clone()));
+                commands.push(self.input_for(lease.job.clone()));
             }
-            self.manage_workflow(commands, holding.job);
+            self.manage_workflow(commands, lease.job);
         }
-        for command in commands.iter_mut().filter(|it| !matches!(it, Command::Operate(_))) {
+        for command in commands.iter_mut().filter(|command| !matches!(command, Command::Operate(_)))
+        {
             if self.one_in(10) {
                 let pattern = self.one_of(&["w", "w", "a"]).parse().unwrap();
                 *command = QueueRestriction(Arc::new([pattern].into())).limit(command.clone());
@@ -90,10 +91,9 @@ impl Generator {
         self.one_of(&["a", "b", "x", "y", "z"]).parse().unwrap()
     }
 
-    fn workflow_wait(&mut self, holding: LeaseRef, keeps_lease: bool) -> WorkflowWait {
+    fn workflow_wait(&mut self, lease: LeaseRef, keeps_lease: bool) -> WorkflowWait {
         let timeout_ms = self.one_of(&[0, 10, 10, 10, 150]);
-        let wait =
-            Wait { name: self.wait_name(), timeout_ms, keeps_lease, ..self.new_wait(holding) };
+        let wait = Wait { name: self.wait_name(), timeout_ms, keeps_lease, ..self.new_wait(lease) };
         let is_receive = wait.name.as_str() >= "x" || self.one_in(4);
         let count = if is_receive { self.one_of(&[1, 1, 2]) } else { 0 };
         WorkflowWait {
@@ -112,19 +112,18 @@ impl Generator {
             return if self.one_in(8) {
                 Command::Signal(signal)
             } else {
-                Command::SignalWith { signal, digest }
+                Command::SignalWithDigest { signal, digest }
             };
         }
         let (topic, key) = (self.step_name(), (self.entries + self.below(6)).to_string().into());
-        Command::Send(Box::new(SendMessage { job, topic, value: value.into(), key }))
+        Command::SendMessage(Box::new(SendMessage { job, topic, value: value.into(), key }))
     }
 
-    fn call_in_attempt(&mut self, commands: &mut Vec<Command>, holding: &LeaseRef) {
+    fn call_in_attempt(&mut self, commands: &mut Vec<Command>, lease: &LeaseRef) {
         let (name, value) = (self.step_name(), self.saved_value());
-        let save =
-            |target| Command::Save(Box::new(Save { holding: holding.clone(), target, value }));
+        let save = |target| Command::Save(Box::new(Save { lease: lease.clone(), target, value }));
         let command = match self.below(24) {
-            0 if self.one_in(2) => return self.use_lease(commands, holding),
+            0 if self.one_in(2) => return self.use_lease(commands, lease),
             0 | 1 => save(SaveTarget::WorkflowStep(name)),
             2..=8 => save(SaveTarget::StepError(StepFailure {
                 name,
@@ -133,32 +132,32 @@ impl Generator {
                 is_final: self.one_in(3),
                 retry_in_ms: self.one_of(&[None, None, Some(0), Some(200)]),
             })),
-            9 | 10 => Command::MarkAttempt(holding.clone(), AttemptMark::Unsaved(self.one_in(2))),
-            11..=13 => self.input_for(holding.job.clone()),
-            _ => Command::WaitWith(Box::new(self.workflow_wait(holding.clone(), true))),
+            9 | 10 => Command::MarkAttempt(lease.clone(), AttemptMark::Unsaved(self.one_in(2))),
+            11..=13 => self.input_for(lease.job.clone()),
+            _ => Command::WorkflowWait(Box::new(self.workflow_wait(lease.clone(), true))),
         };
         commands.push(command);
     }
 
-    fn end_workflow_attempt(&mut self, commands: &mut Vec<Command>, holding: LeaseRef) {
+    fn end_workflow_attempt(&mut self, commands: &mut Vec<Command>, lease: LeaseRef) {
         let command = match self.below(24) {
-            0 => Command::Complete(Complete { holding, result: None, then: Vec::new() }),
-            1..=3 => Command::Restart(Box::new(Restart { holding, value: self.saved_value() })),
-            4 | 5 => Command::SetLease(SetLease { holding, lease_ms: 0 }),
-            6..=10 => Command::Release(Release { holding, delay_ms: self.one_of(&[0, 20]) }),
+            0 => Command::Complete(Complete { lease, result: None, follow_ups: Vec::new() }),
+            1..=3 => Command::Restart(Box::new(Restart { lease, value: self.saved_value() })),
+            4 | 5 => Command::SetLease(SetLease { lease, lease_ms: 0 }),
+            6..=10 => Command::Release(Release { lease, delay_ms: self.one_of(&[0, 20]) }),
             11..=16 => {
                 let names = (0..self.below(3)).map(|_| self.step_name()).collect();
-                commands.push(Command::MarkAttempt(holding.clone(), AttemptMark::Forget(names)));
+                commands.push(Command::MarkAttempt(lease.clone(), AttemptMark::Forget(names)));
                 let retry = self.one_of(&[
                     Retry::Never,
                     Retry::After(0),
                     Retry::Interrupted,
                     Retry::Interrupted,
                 ]);
-                Command::Fail(Fail { holding, error: None, retry })
+                Command::Fail(Fail { lease, error: None, retry })
             }
             17 => return,
-            _ => Command::WaitWith(Box::new(self.workflow_wait(holding, false))),
+            _ => Command::WorkflowWait(Box::new(self.workflow_wait(lease, false))),
         };
         commands.push(command);
     }

@@ -15,14 +15,14 @@ const FILLS: [(usize, usize); 2] = [(1_000, 1), (4, SAVED_VALUE_BYTES_MAX)];
 /// Makes the calls about a leased job, and restores the state from a snapshot.
 fn check(rules: &[Rule], calls: impl Iterator<Item = Command>) {
     let setup = [
-        Command::Switch(Version(state::VERSION)),
-        Command::AddWith(jobs(1, |_, _, _| ())),
+        Command::SwitchVersion(Version(state::VERSION)),
+        Command::AddWithConditions(jobs(1, |_, _, _| ())),
         claim("a", 1),
     ];
     let (stamp, limits) = (Stamp { clock: ClockMs(1), wall: WallMs(1) }, Limits::default());
     let entry = Entry { stamp, commands: setup.into_iter().chain(calls).collect() };
     let step = Step { entry, restores: true, counts: false, look: 0 };
-    let mut pair = Pair::new(Profile { limits, ..Profile::of(0) });
+    let mut pair = Pair::new(Profile { limits, ..Profile::from_seed(0) });
     let applied = pair.take(&step).unwrap_or_else(|problem| panic!("{problem:.5000}"));
     for rule in rules {
         let mut planted = Model::new(limits);
@@ -54,7 +54,7 @@ fn outcome(number: usize, bytes: usize) -> Command {
     } else {
         SaveTarget::WorkflowStep(name)
     };
-    Command::Save(Box::new(Save { holding: holding(), target, value: "1".repeat(bytes).into() }))
+    Command::Save(Box::new(Save { lease: holding(), target, value: "1".repeat(bytes).into() }))
 }
 
 fn signal(number: usize, bytes: usize) -> Command {
@@ -67,19 +67,19 @@ fn signal(number: usize, bytes: usize) -> Command {
 
 fn send(topic: usize, key: usize, bytes: usize) -> Command {
     let (value, key) = ("1".repeat(bytes).into(), key.to_string().into());
-    Command::Send(Box::new(SendMessage { job: id(0), topic: name(topic), value, key }))
+    Command::SendMessage(Box::new(SendMessage { job: id(0), topic: name(topic), value, key }))
 }
 
 /// A receive that is named after its topic.
 fn receive(topic: usize) -> Command {
     let wait = Wait {
-        holding: holding(),
+        lease: holding(),
         name: name(topic),
         timeout_ms: 100,
         is_sleep: false,
         keeps_lease: true,
     };
-    Command::WaitWith(Box::new(WorkflowWait {
+    Command::WorkflowWait(Box::new(WorkflowWait {
         wait,
         topics: vec![name(topic)],
         closes: false,
@@ -91,7 +91,8 @@ fn receive(topic: usize) -> Command {
 #[ignore = "slow"]
 fn signals_and_outcomes_have_separate_limits() {
     for (count, bytes) in FILLS {
-        let calls = (0..count + 2).flat_map(|it| [signal(it, bytes), outcome(it, bytes)]);
+        let calls =
+            (0..count + 2).flat_map(|number| [signal(number, bytes), outcome(number, bytes)]);
         check(&[Rule::SignalsHaveOwnLimits], calls.chain([receive(0)]));
     }
 }
@@ -101,7 +102,7 @@ fn signals_and_outcomes_have_separate_limits() {
 fn a_started_step_counts_as_one_name() {
     let start = |number| {
         let next = NextCall::Step { name: name(number), max_attempts: None };
-        let proceed = Proceed { holding: holding(), next, report: None, keeps_lease: false };
+        let proceed = Proceed { lease: holding(), next, report: None, keeps_lease: false };
         Command::Proceed(Box::new(proceed))
     };
     let outcomes = [0, 1, 1_000].map(|number| outcome(number, 1));
@@ -134,7 +135,7 @@ fn a_job_remembers_1_000_keys() {
 #[test]
 fn a_received_message_counts_like_a_step_even_if_it_came_as_a_signal() {
     for input in [send(0, 0, 1), signal(0, 1)] {
-        let fill = (0..4).map(|it| outcome(it, SAVED_VALUE_BYTES_MAX));
+        let fill = (0..4).map(|number| outcome(number, SAVED_VALUE_BYTES_MAX));
         check(&[Rule::ReadMessagesCount], fill.chain([input, receive(0)]));
     }
 }
@@ -151,8 +152,8 @@ fn replace_supersedes_a_job_whose_only_step_awaits_a_retry() {
     let (name, kind) = (name(0), "Declined".into());
     let failure = StepFailure { name, kind, attempt: 1, is_final: false, retry_in_ms: None };
     let target = SaveTarget::StepError(failure);
-    let error = Command::Save(Box::new(Save { holding: holding(), target, value: "1".into() }));
-    let release = Command::Release(Release { holding: holding(), delay_ms: 60_000 });
+    let error = Command::Save(Box::new(Save { lease: holding(), target, value: "1".into() }));
+    let release = Command::Release(Release { lease: holding(), delay_ms: 60_000 });
     let mut commands = [replace(0), claim("a", 1), error, replace(1), release];
     for _ in ["the error comes first", "the add comes first"] {
         super::check(Rule::StepRetriesAreSuperseded, &commands);

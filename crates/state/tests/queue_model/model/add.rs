@@ -129,7 +129,7 @@ impl Model {
         let new = self.new_among(jobs, modes);
         let needed = self.room_needed(&new);
         for ((job, _), _) in new.iter().zip(&needed).filter(|(_, needed)| needed.1 > 0) {
-            let index = jobs.iter().position(|it| it.id == job.id).unwrap();
+            let index = jobs.iter().position(|new_job| new_job.id == job.id).unwrap();
             self.fits(&job.queue, index, job.payload.bytes.len() as u64)?;
         }
         let queues: BTreeSet<&QueueName> = new.iter().map(|(job, _)| &job.queue).collect();
@@ -140,9 +140,9 @@ impl Model {
             if count > 0 {
                 self.room(queue, count, bytes)?;
             } else if bytes > 0 {
-                let room = self.room_for_bytes(queue, bytes);
-                self.encounter_if(room.is_err(), "no room for a payload's growth");
-                room?;
+                let headroom = self.room_for_bytes(queue, bytes);
+                self.encounter_if(headroom.is_err(), "no room for a payload's growth");
+                headroom?;
             }
         }
         Ok(())
@@ -215,7 +215,7 @@ impl Model {
             let mut ids = jobs[at].depends_on.iter();
             ids.find_map(|id| left.iter().copied().find(|other| jobs[*other].id == *id))
         };
-        let are_local = self.reach.is_some() && !self.ignores(Rule::LocalCycles);
+        let are_local = self.restriction.is_some() && !self.ignores(Rule::LocalCycles);
         let waits_for_later_of_group = left.iter().any(|at| {
             let is_of_group = |other: usize| jobs[other].group == jobs[*at].group;
             jobs[*at].group.is_some()
@@ -339,7 +339,7 @@ impl Model {
             new: new.clone(),
             payload_rev: self.stored_as(new),
             asked: self.content(new),
-            is_local: self.reach.is_some() || self.adds_local_jobs,
+            is_local: self.restriction.is_some() || self.adds_local_jobs,
             is_batch: false,
             edits: Vec::new(),
             lease_default_ms: new.lease_ms.or(settings.default_lease_ms).unwrap_or(30_000),

@@ -26,7 +26,7 @@ impl Model {
             let reply = CommandReply::AddedTo {
                 job: job.clone(),
                 number: Some(*number),
-                once: CallEffect::Duplicate,
+                effect: CallEffect::Duplicate,
             };
             self.encounter_if(*job != add.job.id, "other job under a known key");
             return Ok(reply);
@@ -43,7 +43,7 @@ impl Model {
         );
         self.adds_local_jobs = false;
         let CommandReply::Added(mut added) = added? else { panic!("an add adds") };
-        let (job, once) = added.pop().map(|added| (added.id, added.once)).unwrap();
+        let (job, effect) = added.pop().map(|added| (added.id, added.effect)).unwrap();
         let at = self.position_of(&job).filter(|_| self.known_or_moved(&job).is_some());
         let number = at.map(|at| JobNumber(self.jobs[at].number));
         if let Some((of, number)) = of.zip(number) {
@@ -51,10 +51,10 @@ impl Model {
                 of,
                 job: job.clone(),
                 number,
-                until: self.clock + self.limits.memory_ms,
+                until: self.clock + self.limits.operation_retention_ms,
             });
         }
-        Ok(CommandReply::AddedTo { job, number, once })
+        Ok(CommandReply::AddedTo { job, number, effect })
     }
 
     /// Forgets the first key whose time is over, if that is before this one.

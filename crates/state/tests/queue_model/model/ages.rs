@@ -118,7 +118,9 @@ impl Model {
             Some(before) => job.expires_at.unwrap() + ms.saturating_sub(before),
             None => self.promised() + (job.added_at + ms).saturating_sub(self.wall),
         });
-        if deadline.is_some_and(|it| it <= self.promised()) || self.ignores(Rule::RaisedAgeSaves) {
+        if deadline.is_some_and(|deadline| deadline <= self.promised())
+            || self.ignores(Rule::RaisedAgeSaves)
+        {
             self.encounter(if job.attempts.is_empty() {
                 "too old without an attempt"
             } else {

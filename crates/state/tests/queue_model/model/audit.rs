@@ -27,7 +27,7 @@ impl Model {
             let is_kind = |(number, record): &(u64, AuditRecord)| {
                 (is_refused(record) || self.failed_calls.contains(number)) == (kind == 1)
             };
-            let of_kind = || self.audit.iter().filter(|it| is_kind(it));
+            let of_kind = || self.audit.iter().filter(|entry| is_kind(entry));
             let bytes: usize = of_kind().map(|(_, record)| size(record)).sum();
             if of_kind().count() > count_max || bytes > bytes_max {
                 let first = self.audit.iter().position(is_kind).unwrap();

@@ -11,7 +11,7 @@ impl Model {
         let (mut count, mut stopped, mut next) = (0, None, on.next);
         for number in &on.jobs {
             let Some(job) = self.jobs.iter().find(|job| job.number == number.0) else { continue };
-            if self.is_left_to_others(job, Effect::of(&on.action)) {
+            if self.is_left_to_others(job, Effect::from_action(&on.action)) {
                 self.encounter("foreign job skipped in bulk");
                 continue;
             }
@@ -63,6 +63,6 @@ impl Model {
                 Err(_) => {}
             }
         }
-        CommandReply::OnJobs { once: CallEffect::First, count, next, stopped }
+        CommandReply::BulkApplied { effect: CallEffect::First, count, next, stopped }
     }
 }

@@ -35,7 +35,7 @@ impl Job {
 
 impl Model {
     /// A job is about to become cancelled.
-    pub(super) fn note_cancelled_run(&mut self, at: usize) {
+    pub(super) fn record_cancelled_run(&mut self, at: usize) {
         let job = &self.jobs[at];
         let Some(attempt) = job.attempts.last().filter(|_| leased(job.phase)) else { return };
         if self.version < 10 || job.deadline <= self.clock || attempt.is_through_sqs() {
@@ -67,7 +67,7 @@ impl Model {
     }
 
     /// A job has just ended. If that cancels children, its group waits until all of them are cancelled.
-    pub(super) fn note_cancelled_parent(&mut self, at: usize) {
+    pub(super) fn record_cancelled_parent(&mut self, at: usize) {
         let job = &self.jobs[at];
         let is_parent = self.sets.iter().any(|set| set.id.parent.0 == job.number);
         if self.follows_10(Rule::GroupsAwaitSweeps)
@@ -111,22 +111,23 @@ impl Model {
             && (is_uncleared || self.has_cancelled_run(id))
     }
 
-    fn cancelled_run_of(&self, holding: &LeaseRef) -> Option<usize> {
-        self.known(&holding.job)?;
+    fn cancelled_run_of(&self, lease: &LeaseRef) -> Option<usize> {
+        self.known(&lease.job)?;
         self.cancelled_runs
             .iter()
-            .position(|run| run.token == holding.token.0 && run.jobs[0] == holding.job)
+            .position(|run| run.token == lease.token.0 && run.jobs[0] == lease.job)
     }
 
-    pub(super) fn extend_cancelled_run(&mut self, holding: &LeaseRef, lease_ms: Option<u64>) {
-        let Some(index) = self.cancelled_run_of(holding) else { return };
+    pub(super) fn extend_cancelled_run(&mut self, lease: &LeaseRef, lease_ms: Option<u64>) {
+        let Some(index) = self.cancelled_run_of(lease) else { return };
         let run = &mut self.cancelled_runs[index];
-        let asked = lease_ms.map_or(run.lease_ms, |ms| ms.clamp(100, 43_200_000));
-        run.deadline = run.deadline.max(self.clock + asked).min(run.ends_by.unwrap_or(u64::MAX));
+        let requested = lease_ms.map_or(run.lease_ms, |ms| ms.clamp(100, 43_200_000));
+        run.deadline =
+            run.deadline.max(self.clock + requested).min(run.ends_by.unwrap_or(u64::MAX));
     }
 
-    pub(super) fn note_report(&mut self, holding: &LeaseRef) {
-        if let Some(index) = self.cancelled_run_of(holding)
+    pub(super) fn record_report(&mut self, lease: &LeaseRef) {
+        if let Some(index) = self.cancelled_run_of(lease)
             && !self.ignores(Rule::ReportsEndCancelledRuns)
         {
             self.end_cancelled_run(index);

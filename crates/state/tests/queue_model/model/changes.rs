@@ -69,14 +69,14 @@ impl Model {
         let new = changed(&job.new, change);
         let (moves, has_other_priority) =
             (new.queue != job.new.queue, new.priority != job.new.priority);
-        let mut what = Vec::new();
-        what.extend(moves.then(|| EditedField::Queue(job.new.queue.clone())));
-        what.extend(has_other_priority.then_some(EditedField::Priority(job.new.priority)));
-        what.extend(change.delay.map(|_| EditedField::Delay));
-        what.extend((new.tags != job.new.tags).then_some(EditedField::Tags));
-        what.extend((new.payload != job.new.payload).then_some(EditedField::Payload));
+        let mut fields = Vec::new();
+        fields.extend(moves.then(|| EditedField::Queue(job.new.queue.clone())));
+        fields.extend(has_other_priority.then_some(EditedField::Priority(job.new.priority)));
+        fields.extend(change.delay.map(|_| EditedField::Delay));
+        fields.extend((new.tags != job.new.tags).then_some(EditedField::Tags));
+        fields.extend((new.payload != job.new.payload).then_some(EditedField::Payload));
         self.clear(at);
-        if what.is_empty() {
+        if fields.is_empty() {
             return;
         }
         self.encounter(if moves { "job moved" } else { "job changed in its place" });
@@ -90,7 +90,7 @@ impl Model {
         let were_ready = self.ready_in_group_of(at);
         self.forget_reservation_for(at);
         self.leave_line(at);
-        let edit = Edit { at: WallMs(self.wall), by: by.cloned(), what };
+        let edit = Edit { at: WallMs(self.wall), by: by.cloned(), fields };
         let payload_rev = change.payload.is_some().then(|| self.stored_as(&new));
         let job = &mut self.jobs[at];
         job.new = new;
@@ -107,12 +107,12 @@ impl Model {
         }
         if moves {
             self.encounter_if(self.set_above(&self.jobs[at]).is_some(), "child moved");
-            self.note_queue_of_child(at);
-            self.note_group_of_moved(at, &were_ready);
-            self.note_key_met_by(at, "moved beside a job with its key");
-            self.note_if_held_back(at, "moved into a closed share");
+            self.record_queue_of_child(at);
+            self.record_group_of_moved(at, &were_ready);
+            self.record_key_met_by(at, "moved beside a job with its key");
+            self.record_if_held_back(at, "moved into a closed share");
         } else if has_other_priority {
-            self.note_if_held_back(at, "priority changed in a closed share");
+            self.record_if_held_back(at, "priority changed in a closed share");
         }
         let ready = self.ready_in_group(at, left.as_ref().unwrap_or(&self.jobs[at].new));
         for freed in self.follow_group(ready, &were_ready) {

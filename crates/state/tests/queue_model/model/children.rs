@@ -57,7 +57,7 @@ impl Set {
     }
 
     pub(super) fn has_sweep(&self, sweep: Sweep) -> bool {
-        self.sweep.is_some_and(|it| it.0 == sweep)
+        self.sweep.is_some_and(|entry| entry.0 == sweep)
     }
 
     /// Whether a descendant may be unfinished, now or after a retry that has begun.
@@ -150,20 +150,22 @@ impl Model {
         }
         let is_short = self.is_short && !self.ignores(Rule::ShortageCutsRowErrors);
         let most = if is_short { 64 } else { 256 };
-        let end = job.attempts.last().and_then(|it| it.end.as_ref()).map(|it| it.how);
+        let end = job.attempts.last().and_then(|attempt| attempt.end.as_ref()).map(|end| end.how);
         let is_lost =
             matches!(end, Some(state::AttemptEnd::Expired | state::AttemptEnd::WorkerDown))
                 && !self.ignores(Rule::LostChildrenHaveErrors);
         let lost = is_lost.then(|| "its last attempt timed out or lost its worker".into());
         let error = lost.or_else(|| self.error_of(job));
         let error = error.filter(|_| job.phase == JobState::Failed).map(|error| {
-            let fitting = error.char_indices().take_while(|(at, it)| at + it.len_utf8() <= most);
-            fitting.map(|it| it.1).collect()
+            let fitting = error
+                .char_indices()
+                .take_while(|(at, character)| at + character.len_utf8() <= most);
+            fitting.map(|entry| entry.1).collect()
         });
         let result = job.result.clone().filter(|_| job.phase == JobState::Completed);
-        let note = job.attempts.last().map(|it| crate::commands::text_note(it.number));
+        let note = job.attempts.last().map(|attempt| crate::commands::text_note(attempt.number));
         let is_text = self.follows_9(Rule::RowsNoteText)
-            && result.as_ref().is_some_and(|it| it.starts_with(b"\""))
+            && result.as_ref().is_some_and(|result| result.starts_with(b"\""))
             && job.progress == note;
         self.encounter_if(is_text, "row notes a text");
         let was_idle = self.sets[set].counts().unfinished == 0;
@@ -194,11 +196,11 @@ impl Model {
             (has_outcome && job.phase == JobState::Failed, "last child meets a failed parent"),
         ]);
         let (job, counts) = (&self.jobs[at], self.sets[set].counts());
-        let end = job.attempts.last().and_then(|it| it.end.as_ref());
+        let end = job.attempts.last().and_then(|attempt| attempt.end.as_ref());
         if (counts.unfinished, job.phase, job.waiting_for()) == (0, JobState::Scheduled, None)
             && counts.added < counts.total
             && job.purge.is_none()
-            && end.is_some_and(|it| it.how == state::AttemptEnd::Released)
+            && end.is_some_and(|end| end.how == state::AttemptEnd::Released)
             && self.follows_9(Rule::IdleSetsWakeParents)
         {
             self.acknowledge(at, true);
@@ -231,7 +233,8 @@ impl Model {
             return self.drop_values(at);
         }
         let parts = [(failed, "failed"), (cancelled, "cancelled"), (expired, "expired")];
-        let parts = parts.iter().filter(|it| it.0 > 0).map(|(count, how)| format!("{count} {how}"));
+        let parts =
+            parts.iter().filter(|entry| entry.0 > 0).map(|(count, how)| format!("{count} {how}"));
         let (count, parts) = (total - completed, parts.collect::<Vec<_>>().join(", "));
         self.encounter("batch failed");
         self.jobs[at].doomed =
@@ -274,7 +277,7 @@ impl Model {
         for set in self.sets_at(at) {
             let (_, wait) = self.wait_of(set);
             let is_listed = names.contains(&wait.name) || self.ignores(Rule::HandledSetsStay);
-            let is_step = self.jobs[at].errors().any(|it| it.failure.name == wait.name);
+            let is_step = self.jobs[at].errors().any(|item| item.failure.name == wait.name);
             self.sets[set].listed_by = (is_listed && wait.is_read && !is_step).then_some(token);
         }
     }
@@ -394,7 +397,7 @@ impl Model {
     }
 
     /// A job is in a new queue. If it is a child, its row and all sets above it learn of that.
-    pub(super) fn note_queue_of_child(&mut self, at: usize) {
+    pub(super) fn record_queue_of_child(&mut self, at: usize) {
         let (job, queue) = (&self.jobs[at], &self.jobs[at].new.queue);
         let Some((first, index)) = self.row_of(job) else { return };
         self.sets[first].rows[index].view.job = Some((job.new.id.clone(), queue.clone()));
@@ -410,8 +413,9 @@ impl Model {
 
     /// Whether a cancellation could reach a job outside the caller's queues.
     pub(super) fn has_foreign_descendants(&self, at: usize) -> bool {
-        self.sets_of(&self.jobs[at])
-            .any(|(set, _)| set.may_have_work() && set.queues.iter().any(|it| !self.reaches(it)))
+        self.sets_of(&self.jobs[at]).any(|(set, _)| {
+            set.may_have_work() && set.queues.iter().any(|queue| !self.reaches(queue))
+        })
     }
 
     /// Whether a finished job is a batch whose rows are too new to be evicted.

@@ -72,11 +72,11 @@ impl Model {
         let mut repeated = Vec::new();
         for job in &self.jobs {
             for attempt in &job.attempts {
-                let asked = &attempt.claim;
-                if asked.request_id == claim.request_id
-                    && self.is_same_worker(&asked.worker, &claim.worker, Rule::ClaimsApart)
+                let requested = &attempt.claim;
+                if requested.request_id == claim.request_id
+                    && self.is_same_worker(&requested.worker, &claim.worker, Rule::ClaimsApart)
                 {
-                    if asked != claim {
+                    if requested != claim {
                         return Err(Rejection::RequestIdConflict);
                     }
                     repeated.push((attempt.token, job));
@@ -116,7 +116,7 @@ impl Model {
             return Ok(CommandReply::Claimed(repeated));
         }
         if self.is_later_session(claim) {
-            self.note_session_of(claim);
+            self.record_session_of(claim);
         }
         if self.is_draining(&claim.worker) {
             self.encounter("claim of a draining worker");
@@ -144,13 +144,13 @@ impl Model {
             if self.kept_free_for(&claim.worker).is_some() {
                 self.encounter("great job after the worker was kept free");
             }
-            self.note_those_before(at, claim);
-            self.note_group_of_granted(at);
-            self.note_namesakes_of(claim, capacity, at);
-            self.note_shares_passed_by(at);
+            self.record_those_before(at, claim);
+            self.record_group_of_granted(at);
+            self.record_namesakes_of(claim, capacity, at);
+            self.record_shares_passed_by(at);
             self.count_start(at);
             self.lease(at, claim);
-            self.note_served(at);
+            self.record_served(at);
             granted.push(ClaimedJob::Granted(self.grant(&self.jobs[at])));
             let queue = self.jobs[at].new.queue.clone();
             self.count_grant(at);
@@ -158,11 +158,11 @@ impl Model {
                 comparisons += self.comparisons(claim, &queue);
             }
             if granted.len() < claim.max as usize {
-                self.note_closing_of(&queue);
+                self.record_closing_of(&queue);
             }
         }
         if !granted.is_empty() {
-            self.note_grants_to(claim);
+            self.record_grants_to(claim);
         }
         Ok(CommandReply::Claimed(granted))
     }
@@ -182,8 +182,9 @@ impl Model {
         let restarts = claim.queues.is_empty()
             && held
                 .flat_map(|job| job.held_to.needs.values())
-                .any(|it| matches!(it, Need::Amount(1..)));
-        needs.len() + self.queues.iter().filter(|it| restarts && self.has_shares(&it.name)).count()
+                .any(|need| matches!(need, Need::Amount(1..)));
+        needs.len()
+            + self.queues.iter().filter(|queue| restarts && self.has_shares(&queue.name)).count()
     }
 
     fn lease(&mut self, at: usize, claim: &Claim) {
@@ -196,11 +197,11 @@ impl Model {
                 "granted with another attempt limit",
             ),
             (
-                job.held_to.share.as_ref().is_some_and(|it| !it.as_str().is_ascii()),
+                job.held_to.share.as_ref().is_some_and(|share| !share.as_str().is_ascii()),
                 "granted with text as its share",
             ),
             (
-                job.new.group.as_ref().is_some_and(|it| !it.as_str().is_ascii()),
+                job.new.group.as_ref().is_some_and(|group_name| !group_name.as_str().is_ascii()),
                 "granted with text as its group",
             ),
         ]);
@@ -232,9 +233,9 @@ impl Model {
     }
 
     /// Which jobs went first if this claim could have them.
-    fn note_those_before(&mut self, granted: usize, claim: &Claim) {
-        let place = |at: usize| (self.jobs[at].new.priority, u64::MAX - self.jobs[at].number);
-        let goes_first = |at: &usize| self.is_ready(*at) && place(*at) > place(granted);
+    fn record_those_before(&mut self, granted: usize, claim: &Claim) {
+        let position_of = |at: usize| (self.jobs[at].new.priority, u64::MAX - self.jobs[at].number);
+        let goes_first = |at: &usize| self.is_ready(*at) && position_of(*at) > position_of(granted);
         let first: Vec<usize> = (0..self.jobs.len()).filter(goes_first).collect();
         if first.iter().any(|at| !self.jobs[*at].held_to.needs.is_empty()) {
             self.encounter("granted before one that needs more");
@@ -292,5 +293,5 @@ fn claimed_bytes(job: &Job) -> usize {
     let tags: usize = job.new.tags.iter().map(|(key, value)| key.len() + value.len()).sum();
     job.new.payload.bytes.len()
         + tags
-        + job.held_to.share.as_ref().map_or(0, |it| it.as_str().len())
+        + job.held_to.share.as_ref().map_or(0, |share| share.as_str().len())
 }

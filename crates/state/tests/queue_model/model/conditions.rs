@@ -27,7 +27,9 @@ impl Model {
         let is_its = |job: &&super::Job| {
             let holder = || &job.attempts.last().unwrap().claim.worker;
             leased(job.phase)
-                && worker.is_some_and(|it| self.is_same_worker(it, holder(), Rule::CapacityApart))
+                && worker.is_some_and(|worker| {
+                    self.is_same_worker(worker, holder(), Rule::CapacityApart)
+                })
         };
         if self.ignores(Rule::Needs) {
             return true;

@@ -38,13 +38,13 @@ impl Model {
         let is_too_much = jobs > bounds.jobs_max || bytes > bounds.bytes_max;
         let is_by_queue = self.version >= 8 && self.follows(Rule::LargestQueueLosesLetters);
         let used_by_queue_of = |job: &Job| -> u64 {
-            let letters = self
+            let characters = self
                 .is_past_retention()
-                .filter(|(_, it)| is_by_queue && it.new.queue == job.new.queue);
-            letters.map(|(_, it)| if bytes > bounds.bytes_max { written(it) } else { 1 }).sum()
+                .filter(|(_, other)| is_by_queue && other.new.queue == job.new.queue);
+            characters.map(|(_, job)| if bytes > bounds.bytes_max { written(job) } else { 1 }).sum()
         };
-        let letters = self.is_past_retention().filter(|_| is_too_much);
-        letters
+        let characters = self.is_past_retention().filter(|_| is_too_much);
+        characters
             .min_by_key(|(_, job)| (Reverse(used_by_queue_of(job)), job.buried_from, job.number))
             .map(|(at, _)| (at, true))
     }
@@ -60,7 +60,7 @@ impl Model {
             "dead letter forsaken"
         });
         let has_older =
-            self.is_past_retention().any(|(_, it)| it.buried_from < self.jobs[at].buried_from);
+            self.is_past_retention().any(|(_, job)| job.buried_from < self.jobs[at].buried_from);
         self.encounter_if(is_one_too_many && has_older, "dead letter of the largest queue dropped");
         self.letters_dropped += u64::from(is_one_too_many);
         self.lay_to_rest(at);
@@ -84,7 +84,7 @@ impl Model {
         let has_then = job
             .attempts
             .last()
-            .and_then(|it| it.end.as_ref())
+            .and_then(|attempt| attempt.end.as_ref())
             .is_some_and(|end| !end.then.is_empty());
         let keeps_mark = self.follows(Rule::TombstonesKeepMarks);
         let is_kept = leaves_early && (job.result.is_some() || has_then);
@@ -120,7 +120,7 @@ impl Model {
         }
         let Some(at) = self.position_of(id) else {
             self.erase_result(id, "tombstone's result erased");
-            return Ok(CommandReply::Discarded { once: CallEffect::Duplicate, count: 0 });
+            return Ok(CommandReply::Discarded { effect: CallEffect::Duplicate, count: 0 });
         };
 
         self.check_result_is_unneeded(at)?;
@@ -165,7 +165,7 @@ impl Model {
                 self.lay_to_rest(at);
             }
         }
-        Ok(CommandReply::Discarded { once: CallEffect::First, count })
+        Ok(CommandReply::Discarded { effect: CallEffect::First, count })
     }
 
     pub(super) fn bound_letters(
@@ -181,7 +181,7 @@ impl Model {
         self.letters_max = bound.jobs_max.unwrap_or(before.0);
         self.letter_bytes_max = bound.bytes_max.unwrap_or(before.1);
         self.rev += u64::from(before != (self.letters_max, self.letter_bytes_max));
-        Ok(CommandReply::DeadLettersBound(CallEffect::First))
+        Ok(CommandReply::DeadLetterLimitsSet(CallEffect::First))
     }
 }
 

@@ -35,15 +35,15 @@ impl Model {
                     && (spans_groups || [one.number, other.number].contains(&moved.number));
                 (depends(one, other) || is_behind) && (counts_finished || !one.phase.is_terminal())
             };
-            linked(batch, moved, waits).into_iter().any(|it| waits(it, moved))
+            linked(batch, moved, waits).into_iter().any(|job| waits(job, moved))
         };
         let is_refused = is_in_cycle(
             !self.ignores(Rule::DeadlocksSpanGroups),
             !self.ignores(Rule::FinishedJobsCanDeadlock),
         );
         let cases = [
-            (batch.iter().any(|it| depends(moved, it)), "move before a dependency refused"),
-            (batch.iter().any(|it| depends(it, moved)), "move behind a dependent refused"),
+            (batch.iter().any(|job| depends(moved, job)), "move before a dependency refused"),
+            (batch.iter().any(|job| depends(job, moved)), "move behind a dependent refused"),
             (!is_in_cycle(false, true), "move refused because of another group"),
             (!is_in_cycle(true, false), "move refused because of a later retry"),
         ];
@@ -67,7 +67,7 @@ fn linked<'job>(
     let (mut found, mut next) = (vec![job], 0);
     while let Some(from) = found.get(next).copied() {
         for other in jobs.iter().filter(|other| is_link(from, other)) {
-            if found.iter().all(|it| it.number != other.number) {
+            if found.iter().all(|job| job.number != other.number) {
                 found.push(other);
             }
         }

@@ -22,7 +22,7 @@ impl Model {
     }
 
     /// A grant has closed its queue, and a claim that wants more leaves ready jobs there.
-    pub(super) fn note_closing_of(&mut self, queue: &QueueName) {
+    pub(super) fn record_closing_of(&mut self, queue: &QueueName) {
         let is_left = |at: usize| self.jobs[at].new.queue == *queue && self.is_ready(at);
         if !self.is_open(queue) && (0..self.jobs.len()).any(is_left) {
             let by_rate = self.settings(queue).rate_per_second.is_some();
@@ -31,12 +31,12 @@ impl Model {
     }
 
     /// Jobs that were purged and are not cleared, met by a call.
-    pub(super) fn note_purged_jobs_met_by(&mut self, command: &Command) {
+    pub(super) fn record_purged_jobs_met_by(&mut self, command: &Command) {
         let is_purged =
             |id: &JobId| self.position_of(id).is_some_and(|at| self.jobs[at].purge.is_some());
         let (is_met, what) = match command {
             Command::Add(state::Add { jobs })
-            | Command::AddWith(state::AddWithConditions { jobs, .. }) => {
+            | Command::AddWithConditions(state::AddWithConditions { jobs, .. }) => {
                 let depends = |job: &state::NewJob| job.depends_on.iter().any(is_purged);
                 if jobs.iter().any(depends) {
                     (true, "purged met by a new dependant")
@@ -44,51 +44,59 @@ impl Model {
                     (jobs.iter().any(|job| is_purged(&job.id)), "purged met by add")
                 }
             }
-            Command::ClaimWith(with) => {
-                return self.note_purged_jobs_met_by(&Command::Claim(with.claim.clone()));
+            Command::ClaimWithCapacity(with) => {
+                return self.record_purged_jobs_met_by(&Command::Claim(with.claim.clone()));
             }
-            Command::CompleteWith(with) => {
-                return self.note_purged_jobs_met_by(&Command::Complete(with.complete.clone()));
+            Command::CompleteWithConditions(with) => {
+                return self.record_purged_jobs_met_by(&Command::Complete(with.complete.clone()));
             }
             Command::AddUnique(unique) => {
-                return self.note_purged_jobs_met_by(&Command::AddWith(unique.add.clone()));
+                return self
+                    .record_purged_jobs_met_by(&Command::AddWithConditions(unique.add.clone()));
             }
-            Command::CompleteUnique(it) => {
-                (is_purged(&it.with.complete.holding.job), "purged met by complete")
+            Command::CompleteUnique(complete) => {
+                (is_purged(&complete.with.complete.lease.job), "purged met by complete")
             }
-            Command::PauseShare(it) | Command::PauseQueue(it) => {
-                (is_purged(&it.holding.job), "purged met by a pause")
+            Command::PauseShare(pause) | Command::PauseQueue(pause) => {
+                (is_purged(&pause.lease.job), "purged met by a pause")
             }
-            Command::AddTo(it) => (is_purged(&it.job.id), "purged met by add"),
-            Command::SetLease(it) => (is_purged(&it.holding.job), "purged met by a new lease"),
-            Command::CancelLate(it) => (is_purged(&it.holding.job), "purged met by cancel"),
-            Command::Within(within) => return self.note_purged_jobs_met_by(&within.command),
+            Command::AddToExistingQueue(add) => (is_purged(&add.job.id), "purged met by add"),
+            Command::SetLease(set_lease) => {
+                (is_purged(&set_lease.lease.job), "purged met by a new lease")
+            }
+            Command::CancelByToken(cancel) => {
+                (is_purged(&cancel.lease.job), "purged met by cancel")
+            }
+            Command::Restricted(within) => return self.record_purged_jobs_met_by(&within.command),
             Command::Claim(claim) => {
-                let asked = |job: &&Job| job.attempts.iter().any(|attempt| attempt.claim == *claim);
-                let mut asked = self.jobs.iter().filter(asked);
-                (asked.any(|job| job.purge.is_some()), "purged met by a repeated claim")
+                let requested =
+                    |job: &&Job| job.attempts.iter().any(|attempt| attempt.claim == *claim);
+                let mut requested = self.jobs.iter().filter(requested);
+                (requested.any(|job| job.purge.is_some()), "purged met by a repeated claim")
             }
-            Command::Save(it) => (is_purged(&it.holding.job), "purged met by save"),
-            Command::Wait(it) => (is_purged(&it.holding.job), "purged met by wait"),
-            Command::WaitWith(it) => (is_purged(&it.wait.holding.job), "purged met by wait"),
-            Command::Proceed(it) => (is_purged(&it.holding.job), "purged met by proceed"),
-            Command::Send(it) => (is_purged(&it.job), "purged met by send"),
-            Command::Restart(it) => (is_purged(&it.holding.job), "purged met by restart"),
-            Command::MarkAttempt(it, _) => (is_purged(&it.job), "purged met by a mark"),
-            Command::Signal(it) | Command::SignalWith { signal: it, .. } => {
-                (is_purged(&it.job), "purged met by signal")
+            Command::Save(save) => (is_purged(&save.lease.job), "purged met by save"),
+            Command::Wait(wait) => (is_purged(&wait.lease.job), "purged met by wait"),
+            Command::WorkflowWait(wait) => (is_purged(&wait.wait.lease.job), "purged met by wait"),
+            Command::Proceed(proceed) => (is_purged(&proceed.lease.job), "purged met by proceed"),
+            Command::SendMessage(message) => (is_purged(&message.job), "purged met by send"),
+            Command::Restart(restart) => (is_purged(&restart.lease.job), "purged met by restart"),
+            Command::MarkAttempt(lease, _) => (is_purged(&lease.job), "purged met by a mark"),
+            Command::Signal(signal) | Command::SignalWithDigest { signal, .. } => {
+                (is_purged(&signal.job), "purged met by signal")
             }
-            Command::AddChildren(it) => (is_purged(&it.parent), "purged met by a page"),
-            Command::Start(holding) => (is_purged(&holding.job), "purged met by start"),
+            Command::AddChildren(page) => (is_purged(&page.parent), "purged met by a page"),
+            Command::Start(lease) => (is_purged(&lease.job), "purged met by start"),
             Command::Heartbeat(heartbeat) => {
                 let mut items = heartbeat.items.iter();
-                (items.any(|beat| is_purged(&beat.holding.job)), "purged met by heartbeat")
+                (items.any(|item| is_purged(&item.lease.job)), "purged met by heartbeat")
             }
-            Command::Complete(it) => (is_purged(&it.holding.job), "purged met by complete"),
-            Command::Fail(fail) => (is_purged(&fail.holding.job), "purged met by fail"),
-            Command::Release(it) => (is_purged(&it.holding.job), "purged met by release"),
-            Command::ReleaseWith(it) => {
-                (is_purged(&it.release.holding.job), "purged met by release")
+            Command::Complete(complete) => {
+                (is_purged(&complete.lease.job), "purged met by complete")
+            }
+            Command::Fail(fail) => (is_purged(&fail.lease.job), "purged met by fail"),
+            Command::Release(release) => (is_purged(&release.lease.job), "purged met by release"),
+            Command::ReleaseWithDetails(release) => {
+                (is_purged(&release.release.lease.job), "purged met by release")
             }
             Command::Cancel(cancel) => (is_purged(&cancel.job), "purged met by cancel"),
             Command::Operate(operation) => self.purged_met_by(operation),
@@ -96,12 +104,12 @@ impl Model {
             // The jobs of a worker that is down are met one by one.
             Command::WorkerDown(_)
             | Command::Announce(_)
-            | Command::Switch(_)
+            | Command::SwitchVersion(_)
             | Command::SetShortage(_)
-            | Command::TakeOver(_)
-            | Command::Fire(_)
+            | Command::BeginTerm(_)
+            | Command::FireSchedule(_)
             | Command::EvictRows(_)
-            | Command::MakeRoom(_) => (false, ""),
+            | Command::EvictFinishedJobs(_) => (false, ""),
         };
         self.encounter_if(is_met, what);
     }
@@ -119,7 +127,9 @@ impl Model {
                 let is_purged = at.is_some_and(|at| self.jobs[at].purge.is_some());
                 (is_purged, "purged met by retry of one")
             }
-            Action::RetryJobs(it) => (is_purged_in(&it.queue), "purged met by retry of many"),
+            Action::RetryJobs(retry_jobs) => {
+                (is_purged_in(&retry_jobs.queue), "purged met by retry of many")
+            }
             Action::PurgeQueue(queue) => (is_purged_in(queue), "purged met by purge"),
             Action::DeleteQueue(queue) => (is_purged_in(queue), "purged met by delete"),
             Action::SetQueue(_)
@@ -128,7 +138,7 @@ impl Model {
             | Action::DrainWorker { .. }
             | Action::DiscardJob(_)
             | Action::DiscardJobs(_)
-            | Action::BoundDeadLetters(_)
+            | Action::SetDeadLetterLimits(_)
             | Action::SetRetention(_)
             | Action::PlaceQueue { .. }
             | Action::ConfigureQueue(_)
@@ -137,7 +147,7 @@ impl Model {
             | Action::EraseArchived(_)
             | Action::PauseShare { .. }
             | Action::ChangeJob(_)
-            | Action::OnJobs(_)
+            | Action::Bulk(_)
             | Action::MoveBack { .. }
             | Action::SetSchedule(_)
             | Action::PauseSchedule { .. }
@@ -146,7 +156,7 @@ impl Model {
             | Action::CreateToken(_)
             | Action::RevokeToken(_)
             | Action::CloseCluster { .. }
-            | Action::NoteTokenUse { .. }
+            | Action::RecordTokenUse { .. }
             | Action::Audit(_) => (false, ""),
         }
     }

@@ -90,6 +90,6 @@ impl Model {
         }
 
         self.rev += u64::from(count > 0);
-        CommandReply::Discarded { once: CallEffect::First, count }
+        CommandReply::Discarded { effect: CallEffect::First, count }
     }
 }

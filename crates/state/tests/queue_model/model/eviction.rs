@@ -22,11 +22,11 @@ impl Model {
         true
     }
 
-    pub(super) fn evict_finished(&mut self, room: EvictFinishedJobs) -> CommandReply {
-        let most = room.most.min(self.limits.steps_max);
+    pub(super) fn evict_finished(&mut self, eviction: EvictFinishedJobs) -> CommandReply {
+        let most = eviction.max_jobs.min(self.limits.steps_max);
         let mut left = most;
-        self.take_steps(&mut left, |model| model.one_job_leaves_early(room.with_results));
-        CommandReply::RoomMade(most - left)
+        self.take_steps(&mut left, |model| model.one_job_leaves_early(eviction.with_results));
+        CommandReply::Evicted(most - left)
     }
 
     fn one_job_leaves_early(&mut self, with_results: bool) -> bool {

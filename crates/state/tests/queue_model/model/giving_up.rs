@@ -85,8 +85,10 @@ impl Model {
     ) -> Option<u64> {
         let job = &self.jobs[at];
         let mut next = wait.filter(|_| job.used < self.attempts_of(job));
-        let has_target =
-            self.policy(&job.new.queue).dead_letters_to.is_some_and(|it| self.is_private(&it));
+        let has_target = self
+            .policy(&job.new.queue)
+            .dead_letters_to
+            .is_some_and(|queue| self.is_private(&queue));
         if job.is_unsaved && self.follows_8(Rule::UnsavedJobsFailInPlace) {
             self.encounter_if(next.take().is_some(), "unsaved job fails with attempts left");
             self.finish(at, JobState::Failed);
@@ -140,7 +142,7 @@ impl Model {
             (has_group && !job.is_local, "dead letter leaves its group"),
             (job.held_to.share.is_some(), "dead letter with a share"),
             (self.room(&target, 1, 0).is_err(), "moved into a full queue"),
-            (self.reach.is_some(), "moved by a token for some queues"),
+            (self.restriction.is_some(), "moved by a token for some queues"),
         ]);
         self.move_dead_letter(at, target);
         true
@@ -148,7 +150,7 @@ impl Model {
 
     fn move_dead_letter(&mut self, at: usize, target: QueueName) {
         let used = self.jobs[at].used;
-        self.note_errors_at_retry(at);
+        self.record_errors_at_retry(at);
         self.end_stop(at, "stop ends with a move to a dead-letter queue");
         let kept = self.kept_names();
         self.jobs[at].begin_anew(kept);

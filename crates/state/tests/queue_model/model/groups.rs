@@ -66,7 +66,7 @@ impl Model {
     }
 
     /// A job is about to be granted.
-    pub(super) fn note_group_of_granted(&mut self, at: usize) {
+    pub(super) fn record_group_of_granted(&mut self, at: usize) {
         let job = &self.jobs[at];
         let of_group = || self.jobs.iter().filter(|other| job.is_of_group_of(other));
         let runs_beside = of_group().any(|other| leased(other.phase));
@@ -84,13 +84,19 @@ impl Model {
     }
 
     /// A job has moved to another queue.
-    pub(super) fn note_group_of_moved(&mut self, at: usize, were_ready: &[usize]) {
+    pub(super) fn record_group_of_moved(&mut self, at: usize, were_ready: &[usize]) {
         let job = &self.jobs[at];
         let is_running = |other: &Job| leased(other.phase) && self.are_in_line(job, other);
         let waits = job.is_local && job.is_unfinished() && self.jobs[at..].iter().any(is_running);
         let ready = self.ready_in_group_of(at);
         self.encounter_if(waits, "moved before a leased job of its group");
-        self.encounter_if(were_ready.iter().any(|it| !ready.contains(it)), "move holds a job back");
-        self.encounter_if(ready.iter().any(|it| !were_ready.contains(it)), "move lets a job go");
+        self.encounter_if(
+            were_ready.iter().any(|number| !ready.contains(number)),
+            "move holds a job back",
+        );
+        self.encounter_if(
+            ready.iter().any(|number| !were_ready.contains(number)),
+            "move lets a job go",
+        );
     }
 }

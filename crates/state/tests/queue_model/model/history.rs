@@ -13,8 +13,8 @@ impl Model {
         }
         let release = attempts[..16]
             .iter()
-            .position(|it| it.end.as_ref().unwrap().how == AttemptEnd::Released);
-        let wait = attempts.iter().position(|it| it.ended_by_wait.is_some());
+            .position(|attempt| attempt.end.as_ref().unwrap().how == AttemptEnd::Released);
+        let wait = attempts.iter().position(|attempt| attempt.ended_by_wait.is_some());
         let index =
             release.or(wait).filter(|_| self.follows(Rule::ReleasesAreForgottenFirst)).unwrap_or(0);
 
@@ -34,11 +34,12 @@ impl Model {
         let cases = [
             (!job.attempts.is_empty(), "shortage drops attempts"),
             (job.progress.take().is_some(), "shortage drops progress"),
-            (error.as_ref().is_some_and(|it| it.len() > 64), "shortage cuts an error"),
+            (error.as_ref().is_some_and(|error| error.len() > 64), "shortage cuts an error"),
         ];
         if let Some(error) = error {
-            let fitting = error.char_indices().take_while(|(at, it)| at + it.len_utf8() <= 64);
-            *error = fitting.map(|it| it.1).collect::<String>().into();
+            let fitting =
+                error.char_indices().take_while(|(at, character)| at + character.len_utf8() <= 64);
+            *error = fitting.map(|entry| entry.1).collect::<String>().into();
         }
         job.attempts = vec![last];
         self.encounter_all(&cases);

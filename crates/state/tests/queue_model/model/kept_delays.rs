@@ -16,7 +16,7 @@ impl Model {
         let is_other = job.used > 0 && next_attempt == run_at
             || job.waiting.is_some()
             || run_at == job.end_of_stop() && self.follows_10(Rule::RetriesEndStopBackoffs)
-            || job.errors().any(|it| it.backoff_until.is_some())
+            || job.errors().any(|item| item.backoff_until.is_some())
                 && self.follows_8(Rule::RetriesEndStepBackoffs);
         let kept = run_at.filter(|_| !is_other || self.ignores(Rule::OnlyDelaysAreKept));
         self.encounter_all(&[

@@ -26,13 +26,13 @@ impl Model {
     /// The index of the job held under this token; else what the call returns instead.
     pub(super) fn held(
         &self,
-        holding: &LeaseRef,
+        lease: &LeaseRef,
         verb: Verb,
     ) -> Result<usize, Result<CommandReply, Rejection>> {
-        let LeaseRef { job: id, token } = holding;
+        let LeaseRef { job: id, token } = lease;
         let Some((_, state)) = self.known(id) else {
             let moved = self
-                .attempt_before_move(holding)
+                .attempt_before_move(lease)
                 .filter(|_| self.follows(Rule::CallsRepeatAfterMove));
             let again = moved.and_then(|(attempt, _)| again(verb, attempt, false));
             return Err(again.ok_or_else(|| Rejection::JobNotFound { job: id.clone() }));
@@ -43,7 +43,7 @@ impl Model {
         if current.is_some_and(|attempt| attempt.token == token.0) {
             return Ok(at.unwrap());
         }
-        let spent = self.spent(holding);
+        let spent = self.spent(lease);
         // A tombstone has forgotten the jobs of `then`, but for a while that of a job that left early.
         let grave = self.graves.iter().find(|grave| grave.new.id == *id);
         let knows_then = at.is_some() || grave.is_some_and(|grave| grave.kept_until.is_some());
@@ -60,26 +60,31 @@ impl Model {
     }
 
     /// The same for a call that has no repeat.
-    pub(super) fn held_now(&self, holding: &LeaseRef) -> Result<usize, Rejection> {
-        self.held(holding, Verb::Other).map_err(Result::unwrap_err)
+    pub(super) fn held_now(&self, lease: &LeaseRef) -> Result<usize, Rejection> {
+        self.held(lease, Verb::Other).map_err(Result::unwrap_err)
     }
 
     /// The remembered attempt under a token that is not the valid one.
-    fn spent(&self, holding: &LeaseRef) -> Option<Attempt> {
-        self.known(&holding.job)?;
-        let job = self.jobs.iter().find(|job| job.new.id == holding.job);
+    fn spent(&self, lease: &LeaseRef) -> Option<Attempt> {
+        self.known(&lease.job)?;
+        let job = self.jobs.iter().find(|job| job.new.id == lease.job);
         let of_job = job.into_iter().flat_map(|job| &job.attempts);
-        let grave = self.graves.iter().find(|grave| grave.new.id == holding.job);
+        let grave = self.graves.iter().find(|grave| grave.new.id == lease.job);
         let of_grave = grave.and_then(|grave| grave.last.as_ref());
-        of_job.chain(of_grave).find(|attempt| attempt.token == holding.token.0).cloned()
+        of_job.chain(of_grave).find(|attempt| attempt.token == lease.token.0).cloned()
     }
 
     /// `expires_in` only holds until the first attempt.
-    pub(super) fn end_attempt(&mut self, at: usize, how: AttemptEnd, error: Option<Arc<str>>) {
+    pub(super) fn end_attempt(
+        &mut self,
+        at: usize,
+        attempt_end: AttemptEnd,
+        error: Option<Arc<str>>,
+    ) {
         if !self.jobs[at].ages() {
             self.jobs[at].expires_at = None;
         }
-        let end = End { error, ..End::plain(how, self.wall) };
+        let end = End { error, ..End::plain(attempt_end, self.wall) };
         self.jobs[at].attempts.last_mut().unwrap().end = Some(end);
     }
 
@@ -89,39 +94,39 @@ impl Model {
         }
     }
 
-    pub(super) fn start(&mut self, holding: &LeaseRef) -> Result<CommandReply, Rejection> {
-        let at = match self.held(holding, Verb::Start) {
+    pub(super) fn start(&mut self, lease: &LeaseRef) -> Result<CommandReply, Rejection> {
+        let at = match self.held(lease, Verb::Start) {
             Ok(at) => at,
             Err(otherwise) => return otherwise,
         };
         self.run(at);
         let attempt = self.jobs[at].attempts.last_mut().unwrap();
-        let once = if attempt.started { CallEffect::Duplicate } else { CallEffect::First };
+        let effect = if attempt.started { CallEffect::Duplicate } else { CallEffect::First };
         attempt.started = true;
-        Ok(CommandReply::Started(once))
+        Ok(CommandReply::Started(effect))
     }
 
     pub(super) fn heartbeat(&mut self, heartbeat: &Heartbeat) -> CommandReply {
         let mut worker = heartbeat.worker.clone();
         let mut items = Vec::new();
-        for beat in &heartbeat.items {
-            let (status, holder) = self.beat(beat);
+        for item in &heartbeat.items {
+            let (status, holder) = self.beat(item);
             worker = worker.or(holder);
-            let LeaseRef { job, token } = beat.holding.clone();
+            let LeaseRef { job, token } = item.lease.clone();
             items.push(HeartbeatResult { job, token, status });
         }
         let Some(worker) = worker else { return CommandReply::Heartbeat { items, drain: false } };
-        self.note_heartbeat_of(&worker);
+        self.record_heartbeat_of(&worker);
         CommandReply::Heartbeat { items, drain: self.is_draining(&worker) }
     }
 
     /// What became of the lease, and who holds it if it was extended.
-    fn beat(&mut self, beat: &HeartbeatItem) -> (HeartbeatItemStatus, Option<WorkerId>) {
-        let Ok(at) = self.held(&beat.holding, Verb::Start) else {
-            let end = self.spent(&beat.holding).and_then(|attempt| attempt.end);
+    fn beat(&mut self, item: &HeartbeatItem) -> (HeartbeatItemStatus, Option<WorkerId>) {
+        let Ok(at) = self.held(&item.lease, Verb::Start) else {
+            let end = self.spent(&item.lease).and_then(|attempt| attempt.end);
             return match end.map(|end| end.how) {
                 Some(AttemptEnd::Cancelled) => {
-                    self.extend_cancelled_run(&beat.holding, beat.lease_ms);
+                    self.extend_cancelled_run(&item.lease, item.lease_ms);
                     (HeartbeatItemStatus::CancelRequested, None)
                 }
                 _ => (HeartbeatItemStatus::Lost, None),
@@ -131,12 +136,12 @@ impl Model {
         let (clock, has_no_end) = (self.clock, self.ignores(Rule::RunMax));
         let job = &mut self.jobs[at];
         let ends_by = job.ends_by.filter(|_| !has_no_end);
-        let asked = beat.lease_ms.map_or(job.lease_ms, |ms| ms.clamp(100, 43_200_000));
-        job.deadline = job.deadline.max(clock + asked);
+        let requested = item.lease_ms.map_or(job.lease_ms, |ms| ms.clamp(100, 43_200_000));
+        job.deadline = job.deadline.max(clock + requested);
         let is_cut = ends_by.is_some_and(|by| by < job.deadline);
         job.deadline = ends_by.map_or(job.deadline, |by| by.min(job.deadline));
-        if beat.progress.is_some() {
-            job.progress.clone_from(&beat.progress);
+        if item.progress.is_some() {
+            job.progress.clone_from(&item.progress);
         }
         let lease_expires_in_ms = job.deadline.saturating_sub(clock);
         let holder = job.attempts.last().unwrap().claim.worker.clone();
@@ -152,21 +157,23 @@ impl Model {
         conditions: &[Conditions],
         modes: &Modes,
     ) -> Result<CommandReply, Rejection> {
-        self.note_report(&complete.holding);
-        let at = match self.held(&complete.holding, Verb::Complete) {
+        self.record_report(&complete.lease);
+        let at = match self.held(&complete.lease, Verb::Complete) {
             Ok(at) => at,
             Err(mut otherwise) => {
-                if let Ok(CommandReply::Completed { then, .. }) = &mut otherwise {
-                    then.truncate(complete.then.len());
+                if let Ok(CommandReply::Completed { follow_ups, .. }) = &mut otherwise {
+                    follow_ups.truncate(complete.follow_ups.len());
                 }
                 return otherwise;
             }
         };
-        self.may_add(&complete.then, conditions, modes)?;
-        let new = self.new_among(&complete.then, modes);
-        for queue in new.iter().map(|it| &it.0.queue).collect::<BTreeSet<_>>() {
-            let sizes =
-                new.iter().filter(|it| it.0.queue == *queue).map(|it| it.0.payload.bytes.len());
+        self.may_add(&complete.follow_ups, conditions, modes)?;
+        let new = self.new_among(&complete.follow_ups, modes);
+        for queue in new.iter().map(|entry| &entry.0.queue).collect::<BTreeSet<_>>() {
+            let sizes = new
+                .iter()
+                .filter(|entry| entry.0.queue == *queue)
+                .map(|entry| entry.0.payload.bytes.len());
             let job = &self.jobs[at];
             let takes_place = matches!(sizes.collect::<Vec<_>>()[..], [size] if size <= job.new.payload.bytes.len())
                 && *queue == job.new.queue
@@ -179,26 +186,26 @@ impl Model {
         self.jobs[at].result.clone_from(&complete.result);
         self.finish(at, JobState::Completed);
         self.drop_values(at);
-        let then = self.add_all(&complete.then, conditions, modes, &BTreeSet::new());
+        let follow_ups = self.add_all(&complete.follow_ups, conditions, modes, &BTreeSet::new());
         // A dead letter that made way for one of them may have stood before it.
-        let at = self.position_of(&complete.holding.job).unwrap();
+        let at = self.position_of(&complete.lease.job).unwrap();
         let end = self.jobs[at].attempts.last_mut().unwrap().end.as_mut().unwrap();
-        end.then.clone_from(&then);
-        self.encounter_if(has_key_twice(&complete.then, &then), "key twice in then");
-        self.note_keys_of_then(at, &complete.then, modes);
-        Ok(CommandReply::Completed { once: CallEffect::First, then })
+        end.then.clone_from(&follow_ups);
+        self.encounter_if(has_key_twice(&complete.follow_ups, &follow_ups), "key twice in then");
+        self.record_keys_of_then(at, &complete.follow_ups, modes);
+        Ok(CommandReply::Completed { effect: CallEffect::First, follow_ups })
     }
 
     pub(super) fn fail(&mut self, fail: &Fail) -> Result<CommandReply, Rejection> {
-        self.note_report(&fail.holding);
-        let at = match self.held(&fail.holding, Verb::Fail) {
+        self.record_report(&fail.lease);
+        let at = match self.held(&fail.lease, Verb::Fail) {
             Ok(at) => at,
             Err(otherwise) => return otherwise,
         };
         if fail.retry == Retry::WorkerGone && self.is_free_attempt(at) {
             self.lose(at, AttemptEnd::WorkerDown);
             return Ok(CommandReply::Retrying {
-                once: CallEffect::First,
+                effect: CallEffect::First,
                 run_at: WallMs(self.wall),
             });
         }
@@ -234,7 +241,7 @@ impl Model {
         };
         let run_at = self.wall + wait;
         self.jobs[at].attempts.last_mut().unwrap().end.as_mut().unwrap().run_at = Some(run_at);
-        Ok(CommandReply::Retrying { once: CallEffect::First, run_at: WallMs(run_at) })
+        Ok(CommandReply::Retrying { effect: CallEffect::First, run_at: WallMs(run_at) })
     }
 
     pub(super) fn release(
@@ -243,8 +250,8 @@ impl Model {
         reason: Option<Arc<str>>,
         is_unstarted: bool,
     ) -> Result<CommandReply, Rejection> {
-        self.note_report(&release.holding);
-        let at = match self.held(&release.holding, Verb::Release) {
+        self.record_report(&release.lease);
+        let at = match self.held(&release.lease, Verb::Release) {
             Ok(at) => at,
             Err(otherwise) => return otherwise,
         };
@@ -262,7 +269,7 @@ impl Model {
             self.set_suspect(at, false);
         }
         if is_snooze {
-            self.snooze_steps(at, release.holding.token.0);
+            self.snooze_steps(at, release.lease.token.0);
         }
         if is_unstarted && self.follows(Rule::UnstartedJobsExpire) {
             self.jobs[at].expires_at = deadline;
@@ -275,7 +282,7 @@ impl Model {
         } else if self.ends_as_superseded(at) {
             self.encounter("superseded at its release");
             self.finish(at, JobState::Cancelled);
-        } else if expiry.is_some_and(|it| it <= self.promised())
+        } else if expiry.is_some_and(|expiry| expiry <= self.promised())
             && self.follows(Rule::LateReleaseExpires)
         {
             self.encounter("expired at its release");
@@ -288,8 +295,8 @@ impl Model {
             self.schedule(at, release.delay_ms.max(inherited).max(backoff_ms));
         }
         if is_unstarted {
-            self.refund_queue(at, release.holding.token.0);
-            self.refund_share(at, release.holding.token.0);
+            self.refund_queue(at, release.lease.token.0);
+            self.refund_share(at, release.lease.token.0);
         } else if has_children {
             self.extend_age_since_8(at, Rule::AgeAfterPageBackoff, "age from a page's backoff");
         } else {
@@ -301,15 +308,16 @@ impl Model {
     }
 
     pub(super) fn set_lease(&mut self, set: &SetLease) -> Result<CommandReply, Rejection> {
-        let at = self.held_now(&set.holding)?;
+        let at = self.held_now(&set.lease)?;
         if set.lease_ms == 0 {
             self.encounter("lease ended at once");
             self.lose(at, AttemptEnd::Expired);
             return Ok(CommandReply::LeaseSet);
         }
-        let asked = self.clock + set.lease_ms.clamp(100, 43_200_000);
+        let requested = self.clock + set.lease_ms.clamp(100, 43_200_000);
         let job = &self.jobs[at];
-        let (before, deadline) = (job.deadline, job.ends_by.map_or(asked, |by| by.min(asked)));
+        let (before, deadline) =
+            (job.deadline, job.ends_by.map_or(requested, |by| by.min(requested)));
         self.encounter(if deadline < before { "lease shortened" } else { "lease lengthened" });
         self.jobs[at].deadline =
             if self.ignores(Rule::LeasesShorten) { deadline.max(before) } else { deadline };
@@ -320,10 +328,10 @@ impl Model {
         &mut self,
         cancel: &CancelByToken,
     ) -> Result<CommandReply, Rejection> {
-        let LeaseRef { job: id, token } = &cancel.holding;
+        let LeaseRef { job: id, token } = &cancel.lease;
         if self.follows(Rule::LateCancelsReachLetters)
             && let Some(at) = self.position_of(id)
-            && self.attempt_before_move(&cancel.holding).is_some_and(|it| *it.1 == cancel.queue)
+            && self.attempt_before_move(&cancel.lease).is_some_and(|entry| *entry.1 == cancel.queue)
         {
             if self.jobs[at].is_unfinished() && !self.has_foreign_descendants(at) {
                 self.encounter("dead letter cancelled late");
@@ -332,12 +340,13 @@ impl Model {
             return Ok(CommandReply::Cancelled(CallEffect::First));
         }
         let job = self.position_of(id).filter(|_| !self.is_hidden(id)).map(|at| &self.jobs[at]);
-        let had_token = job.is_some_and(|job| job.attempts.iter().any(|it| it.token == token.0));
+        let had_token =
+            job.is_some_and(|job| job.attempts.iter().any(|attempt| attempt.token == token.0));
         let is_there = job.is_some_and(|job| job.new.queue == cancel.queue);
         let is_awaited = job.is_some_and(Job::is_unfinished)
             && self.is_awaited(id)
             && !self.ignores(Rule::LateCancelsSpareAwaitedJobs);
-        let is_child = job.is_some_and(|it| it.is_unfinished() && self.set_above(it).is_some())
+        let is_child = job.is_some_and(|job| job.is_unfinished() && self.set_above(job).is_some())
             && !self.ignores(Rule::LateCancelsSpareChildren);
         self.encounter_all(&[
             (had_token && is_there && is_child, "late cancel spares a child"),
@@ -373,7 +382,7 @@ impl Model {
     }
 
     pub(super) fn cancel_job(&mut self, at: usize) {
-        self.note_cancelled_run(at);
+        self.record_cancelled_run(at);
         if self.jobs[at].is_leased() {
             self.end_attempt(at, AttemptEnd::Cancelled, None);
         }
@@ -384,18 +393,18 @@ impl Model {
 /// What the call that ended an attempt, or started it, returns again.
 fn again(verb: Verb, attempt: &Attempt, knows_then: bool) -> Option<CommandReply> {
     let end = attempt.end.as_ref()?;
-    let once = CallEffect::Duplicate;
+    let effect = CallEffect::Duplicate;
     let then = end.then.iter().filter(|_| knows_then);
     match (verb, end.how) {
-        (Verb::Start, _) if attempt.started => Some(CommandReply::Started(once)),
+        (Verb::Start, _) if attempt.started => Some(CommandReply::Started(effect)),
         (Verb::Complete, AttemptEnd::Completed) => {
-            Some(CommandReply::Completed { once, then: then.cloned().collect() })
+            Some(CommandReply::Completed { effect, follow_ups: then.cloned().collect() })
         }
         (Verb::Fail, AttemptEnd::Failed) => Some(match end.run_at {
-            Some(run_at) => CommandReply::Retrying { once, run_at: WallMs(run_at) },
-            None => CommandReply::Failed(once),
+            Some(run_at) => CommandReply::Retrying { effect, run_at: WallMs(run_at) },
+            None => CommandReply::Failed(effect),
         }),
-        (Verb::Release, AttemptEnd::Released) => Some(CommandReply::Released(once)),
+        (Verb::Release, AttemptEnd::Released) => Some(CommandReply::Released(effect)),
         _ => None,
     }
 }

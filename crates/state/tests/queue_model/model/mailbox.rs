@@ -43,14 +43,14 @@ impl Job {
         let unread = self
             .saved
             .iter()
-            .filter_map(|it| if let Item::Unread(it) = it { Some(it) } else { None });
+            .filter_map(|item| if let Item::Unread(other) = item { Some(other) } else { None });
         let mut unread: Vec<_> = unread.collect();
         unread.sort_by_key(|message| message.rev);
         unread
     }
 
     pub(crate) fn dropped_messages(&self) -> u64 {
-        self.saved.iter().filter(|it| matches!(it, Item::Dropped)).count() as u64
+        self.saved.iter().filter(|item| matches!(item, Item::Dropped)).count() as u64
     }
 
     fn receives(&self) -> impl Iterator<Item = &Receive> {
@@ -62,14 +62,14 @@ impl Model {
     pub(super) fn knows_key(&self, id: &JobId, key: &Key) -> bool {
         let at = self.known_or_moved(id).and(self.position_of(id));
         at.is_some_and(|at| {
-            self.jobs[at].saved.iter().any(|it| matches!(it, Item::Key(it) if it == key))
+            self.jobs[at].saved.iter().any(|item| matches!(item, Item::Key(other) if other == key))
         })
     }
 
     pub(super) fn remember_key(&mut self, at: usize, key: Key) {
         self.keep(at, Item::Key(key));
-        let (saved, is_key) = (&self.jobs[at].saved, |it: &Item| matches!(it, Item::Key(_)));
-        if saved.iter().filter(|it| is_key(it)).count() > 1000
+        let (saved, is_key) = (&self.jobs[at].saved, |item: &Item| matches!(item, Item::Key(_)));
+        if saved.iter().filter(|item| is_key(item)).count() > 1000
             && self.follows_8(Rule::KeysAreBounded)
         {
             let oldest = saved.iter().position(is_key).unwrap();
@@ -79,7 +79,7 @@ impl Model {
 
     /// Whether the mailbox would be within its limits with this further message, if any.
     fn mailbox_holds(&self, at: usize, value: Option<&str>) -> bool {
-        let unread = self.jobs[at].unread().into_iter().map(|it| it.value.len());
+        let unread = self.jobs[at].unread().into_iter().map(|message| message.value.len());
         let lengths: Vec<_> = unread.chain(value.map(str::len)).collect();
         lengths.len() <= 1000 && lengths.iter().sum::<usize>() <= 1 << 20
             || self.ignores(Rule::MailboxesAreBounded)
@@ -100,15 +100,21 @@ impl Model {
             return Err(Rejection::WrongState { job: id, state });
         };
         let (job, unread) = (&self.jobs[at], self.jobs[at].unread());
-        let was_closed = job.receives().any(|it| it.has_closed);
-        let is_closed = job.receives().max_by_key(|it| it.rev).is_some_and(|it| it.has_closed);
+        let was_closed = job.receives().any(|receive| receive.has_closed);
+        let is_closed = job
+            .receives()
+            .max_by_key(|receive| receive.rev)
+            .is_some_and(|receive| receive.has_closed);
         if is_closed || was_closed && self.ignores(Rule::ReceivesReopen) {
             return self.refuse(at, SavedRefusal::MailboxClosed);
         }
         let is_for_plain_wait = self.takes_messages(job, &job.wait_named(&topic));
-        let is_first_of = |topics: &[StepName]| unread.iter().all(|it| !topics.contains(&it.topic));
+        let is_first_of =
+            |topics: &[StepName]| unread.iter().all(|message| !topics.contains(&message.topic));
         let is_awaited = self.follows_8(Rule::AwaitedMessagesPass)
-            && (job.receives().any(|it| it.topics.contains(&topic) && is_first_of(&it.topics))
+            && (job
+                .receives()
+                .any(|receive| receive.topics.contains(&topic) && is_first_of(&receive.topics))
                 || is_for_plain_wait && is_first_of(std::slice::from_ref(&topic)));
         if !self.mailbox_holds(at, (!is_awaited).then_some(&*value)) {
             return self.refuse(at, SavedRefusal::MailboxFull);
@@ -154,7 +160,7 @@ impl Model {
     ) -> Result<(), Rejection> {
         let (deadline, rev) = (wait.deadline.unwrap(), self.rev);
         let offered = self.signal_for(at, &call.topics);
-        if offered.as_ref().is_some_and(|it| it.topic == wait.name) {
+        if offered.as_ref().is_some_and(|message| message.topic == wait.name) {
             (wait.signal, wait.key) = (None, None);
         }
         let signal = wait.signal.take().filter(|_| self.follows_8(Rule::SignalsBecomeMessages));
@@ -165,22 +171,22 @@ impl Model {
             sent: 0,
             rev,
         });
-        let fitting = signal.clone().filter(|it| self.mailbox_holds(at, Some(&it.value)));
+        let fitting = signal.clone().filter(|message| self.mailbox_holds(at, Some(&message.value)));
         let mut unread = self.jobs[at].unread();
         unread.extend(&fitting);
-        unread.retain(|it| {
-            call.topics.contains(&it.topic) || self.ignores(Rule::ReceivesMatchTopics)
+        unread.retain(|message| {
+            call.topics.contains(&message.topic) || self.ignores(Rule::ReceivesMatchTopics)
         });
         let next =
             if self.follows_8(Rule::OldestMessageFirst) { unread.first() } else { unread.last() };
-        let is_late =
-            next.is_some_and(|it| it.sent > deadline) && self.follows_8(Rule::LateMessagesStay);
+        let is_late = next.is_some_and(|message| message.sent > deadline)
+            && self.follows_8(Rule::LateMessagesStay);
         let takes_late = call.closes && self.follows_8(Rule::ClosingTakesLateMessages);
         let message =
             offered.clone().or_else(|| next.copied().filter(|_| !is_late || takes_late).cloned());
-        wait.signal = message.as_ref().map(|it| it.value.clone());
+        wait.signal = message.as_ref().map(|message| message.value.clone());
         let counted = wait.signal.as_deref().filter(|_| self.follows_8(Rule::ReadMessagesCount));
-        self.check_own_limits(at, |it| it.is_wait(&wait.name), 1, counted.unwrap_or_default())?;
+        self.check_own_limits(at, |item| item.is_wait(&wait.name), 1, counted.unwrap_or_default())?;
 
         self.encounter_all(&[
             (signal.is_some(), "signal becomes a message"),
@@ -197,11 +203,15 @@ impl Model {
         }
         if let Some(Message { topic, .. }) = &offered {
             self.encounter("receive takes a signal");
-            self.jobs[at].saved.retain(|it| !it.is_wait(topic) || *topic == wait.name);
+            self.jobs[at].saved.retain(|item| !item.is_wait(topic) || *topic == wait.name);
         }
-        let taken =
-            message.as_ref().map(|it| it.rev).filter(|_| self.follows_8(Rule::MessagesAreReadOnce));
-        self.jobs[at].saved.retain(|it| !matches!(it, Item::Unread(it) if Some(it.rev) == taken));
+        let taken = message
+            .as_ref()
+            .map(|message| message.rev)
+            .filter(|_| self.follows_8(Rule::MessagesAreReadOnce));
+        self.jobs[at]
+            .saved
+            .retain(|item| !matches!(item, Item::Unread(message) if Some(message.rev) == taken));
         for item in &mut self.jobs[at].saved {
             if let Item::Wait(WaitItem { receive: Some(earlier), .. }) = item {
                 earlier.topics.clear();

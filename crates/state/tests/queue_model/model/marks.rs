@@ -16,7 +16,7 @@ impl Job {
     /// The queue that it last left, if that queue gave up on it.
     fn given_up_by(&self) -> Option<&QueueName> {
         for edit in self.edits.iter().rev() {
-            if let EditedField::Queue(from) = &edit.what[0] {
+            if let EditedField::Queue(from) = &edit.fields[0] {
                 return (edit.by.as_deref() == Some(MOVER)).then_some(from);
             }
         }
@@ -66,16 +66,16 @@ impl Model {
     }
 
     /// The attempt with this token and its queue, if that is one of the caller's queues and has given up on the job.
-    pub(super) fn attempt_before_move(&self, holding: &LeaseRef) -> Option<(&Attempt, &QueueName)> {
-        let source = self.source_of(&holding.job)?;
-        let is_meant = |attempt: &&Attempt| attempt.token == holding.token.0;
-        let found = if let Some(job) = self.position_of(&holding.job).map(|at| &self.jobs[at]) {
+    pub(super) fn attempt_before_move(&self, lease: &LeaseRef) -> Option<(&Attempt, &QueueName)> {
+        let source = self.source_of(&lease.job)?;
+        let is_meant = |attempt: &&Attempt| attempt.token == lease.token.0;
+        let found = if let Some(job) = self.position_of(&lease.job).map(|at| &self.jobs[at]) {
             let attempt = job.attempts.iter().find(is_meant)?;
             let second = job.given_up_by().filter(|queue| *queue != source);
             (attempt, if attempt.is_of_dead_letter { second? } else { source })
         } else {
-            let last = self.grave_of(&holding.job)?.last.as_ref().filter(is_meant);
-            (last.filter(|it| it.end.as_ref().unwrap().run_at.is_some())?, source)
+            let last = self.grave_of(&lease.job)?.last.as_ref().filter(is_meant);
+            (last.filter(|attempt| attempt.end.as_ref().unwrap().run_at.is_some())?, source)
         };
         self.reaches(found.1).then_some(found)
     }
@@ -85,7 +85,7 @@ impl Model {
         let job = &self.jobs[at];
         let first = job
             .dead_letter_of()
-            .filter(|it| **it != target && self.follows(Rule::MarkNamesFirstSource));
+            .filter(|queue| **queue != target && self.follows(Rule::MarkNamesFirstSource));
         let source = Some(first.unwrap_or(&job.new.queue).clone());
         let edits =
             (self.is_short && self.follows(Rule::ShortageAddsNoEdit)).then(|| job.edits.clone());

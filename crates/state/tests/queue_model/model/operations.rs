@@ -14,7 +14,7 @@ impl Model {
         precondition: Option<Precondition>,
     ) -> Result<CommandReply, Rejection> {
         let Operation { request_id, action } = operation;
-        if let Some(memory) = self.memories.iter().find(|it| it.request_id == *request_id) {
+        if let Some(memory) = self.memories.iter().find(|memory| memory.request_id == *request_id) {
             if !is_same(&memory.action, action, self.version) {
                 self.encounter("conflict of operations");
                 return Err(Rejection::RequestIdConflict);
@@ -38,9 +38,9 @@ impl Model {
             Action::SetSchedule(_) => self.version >= 10,
             _ => self.operator_reach.is_some(),
         };
-        let needed = needed + if leaves_reserve { self.limits.memory_max / 10 } else { 0 };
+        let needed = needed + if leaves_reserve { self.limits.operations_max / 10 } else { 0 };
         let held: u64 = self.memories.iter().map(|memory| weight(&memory.answer)).sum();
-        if held + needed > self.limits.memory_max {
+        if held + needed > self.limits.operations_max {
             self.encounter("full memory of operations");
             let oldest = self.memories.iter().map(|memory| memory.until).min();
             return Err(Rejection::Full {
@@ -53,7 +53,7 @@ impl Model {
             request_id: request_id.clone(),
             action: action.clone(),
             answer: reply.clone(),
-            until: self.clock + self.limits.memory_ms,
+            until: self.clock + self.limits.operation_retention_ms,
         });
         Ok(reply)
     }
@@ -79,20 +79,22 @@ impl Model {
             Action::DiscardJob(job) => self.discard(job),
             Action::DiscardJobs(discard) => self.discard_some(discard),
             Action::SetRetention(set) => self.set_retention(*set),
-            Action::BoundDeadLetters(bound) => self.bound_letters(bound),
+            Action::SetDeadLetterLimits(bound) => self.bound_letters(bound),
             Action::PlaceQueue { set, placement } => {
                 let configure = ConfigureQueue { placement: *placement, ..set.clone().into() };
                 self.set_queue(&configure, None)
             }
-            Action::ConfigureQueue(it) => self.set_queue(it, None),
-            Action::ConfigureQueueWithPeriod(it, ms) => self.set_queue(it, Some(*ms)),
+            Action::ConfigureQueue(configure) => self.set_queue(configure, None),
+            Action::ConfigureQueueWithPeriod(configure, ms) => self.set_queue(configure, Some(*ms)),
             Action::PauseQueueFor { queue, ms } => self.pause_queue_for(queue, *ms),
             Action::EraseArchived(erase) => Ok(self.erase_archived(erase)),
             Action::PauseShare { queue, share, ms } => {
                 self.pause_share((queue.clone(), share.clone()), *ms)
             }
-            Action::ChangeJob(it) => self.change_job(&it.job, &it.change, it.by.as_ref()),
-            Action::OnJobs(on) => Ok(self.on_jobs(on)),
+            Action::ChangeJob(change_job) => {
+                self.change_job(&change_job.job, &change_job.change, change_job.by.as_ref())
+            }
+            Action::Bulk(on) => Ok(self.on_jobs(on)),
             Action::SetSchedule(set) => self.set_schedule(set),
             Action::PauseSchedule { schedule, is_paused, next } => {
                 self.pause_schedule(schedule, *is_paused, *next)
@@ -103,8 +105,8 @@ impl Model {
             Action::RevokeToken(token) => self.revoke_token(token),
             Action::CloseCluster { is_closed } => Ok(self.close(*is_closed)),
             Action::Audit(records) => Ok(self.enter_audit(records)),
-            Action::NoteTokenUse { secret, is_exposed } => {
-                Ok(self.note_token_use(secret, *is_exposed))
+            Action::RecordTokenUse { secret, is_exposed } => {
+                Ok(self.record_token_use(secret, *is_exposed))
             }
         }
     }
@@ -129,8 +131,10 @@ fn is_same(one: &Action, other: &Action, version: u32) -> bool {
             Action::PauseSchedule { schedule: one, is_paused: pauses, .. },
             Action::PauseSchedule { schedule: other, is_paused, .. },
         ) if version >= 5 => (one, pauses) == (other, is_paused),
-        (Action::OnJobs(one), Action::OnJobs(other)) => one.asked == other.asked,
-        (Action::EraseArchived(one), Action::EraseArchived(other)) => one.asked == other.asked,
+        (Action::Bulk(one), Action::Bulk(other)) => one.filter_text == other.filter_text,
+        (Action::EraseArchived(one), Action::EraseArchived(other)) => {
+            one.filter_text == other.filter_text
+        }
         _ => one == other,
     }
 }
@@ -143,24 +147,24 @@ fn weight(reply: &CommandReply) -> u64 {
 }
 
 fn again(reply: CommandReply) -> CommandReply {
-    let once = CallEffect::Duplicate;
+    let effect = CallEffect::Duplicate;
     match reply {
-        CommandReply::Retried { jobs, .. } => CommandReply::Retried { once, jobs },
-        CommandReply::QueueSet { is_new, .. } => CommandReply::QueueSet { once, is_new },
-        CommandReply::Purged { count, .. } => CommandReply::Purged { once, count },
-        CommandReply::QueueDeleted(_) => CommandReply::QueueDeleted(once),
-        CommandReply::DrainSet(_) => CommandReply::DrainSet(once),
-        CommandReply::Discarded { count, .. } => CommandReply::Discarded { once, count },
-        CommandReply::RetentionSet(_) => CommandReply::RetentionSet(once),
-        CommandReply::DeadLettersBound(_) => CommandReply::DeadLettersBound(once),
-        CommandReply::OnJobs { count, next, stopped, .. } => {
-            CommandReply::OnJobs { once, count, next, stopped }
+        CommandReply::Retried { jobs, .. } => CommandReply::Retried { effect, jobs },
+        CommandReply::QueueSet { is_new, .. } => CommandReply::QueueSet { effect, is_new },
+        CommandReply::Purged { count, .. } => CommandReply::Purged { effect, count },
+        CommandReply::QueueDeleted(_) => CommandReply::QueueDeleted(effect),
+        CommandReply::DrainSet(_) => CommandReply::DrainSet(effect),
+        CommandReply::Discarded { count, .. } => CommandReply::Discarded { effect, count },
+        CommandReply::RetentionSet(_) => CommandReply::RetentionSet(effect),
+        CommandReply::DeadLetterLimitsSet(_) => CommandReply::DeadLetterLimitsSet(effect),
+        CommandReply::BulkApplied { count, next, stopped, .. } => {
+            CommandReply::BulkApplied { effect, count, next, stopped }
         }
-        CommandReply::JobChanged(_) => CommandReply::JobChanged(once),
-        CommandReply::AccessChanged(_) => CommandReply::AccessChanged(once),
-        CommandReply::Audited(_) => CommandReply::Audited(once),
-        CommandReply::OnSchedule { is_new, jobs, .. } => {
-            CommandReply::OnSchedule { once, is_new, jobs }
+        CommandReply::JobChanged(_) => CommandReply::JobChanged(effect),
+        CommandReply::AccessChanged(_) => CommandReply::AccessChanged(effect),
+        CommandReply::Audited(_) => CommandReply::Audited(effect),
+        CommandReply::ScheduleChanged { is_new, jobs, .. } => {
+            CommandReply::ScheduleChanged { effect, is_new, jobs }
         }
         other => panic!("{other:?} is not the answer to an operation"),
     }

@@ -20,16 +20,16 @@ pub(super) enum Effect {
 }
 
 impl Effect {
-    pub(super) fn of(action: &BulkAction) -> Self {
+    pub(super) fn from_action(action: &BulkAction) -> Self {
         match action {
             BulkAction::Cancel | BulkAction::Discard => Self::End,
             BulkAction::Retry | BulkAction::RetryIgnoringDependencies => Self::Restart,
             BulkAction::MoveBack => Self::MoveBack,
-            BulkAction::Change(change) => Self::of_change(change),
+            BulkAction::Change(change) => Self::from_change(change),
         }
     }
 
-    fn of_change(change: &JobChange) -> Self {
+    fn from_change(change: &JobChange) -> Self {
         if change.queue.is_some() { Self::Restart } else { Self::Edit }
     }
 }
@@ -79,9 +79,9 @@ impl Model {
             Action::DiscardJob(id) => self.check_job(id, Effect::End),
             Action::ChangeJob(one) => {
                 self.check_new_fields(&one.change)?;
-                self.check_job(&one.job, Effect::of_change(&one.change))
+                self.check_job(&one.job, Effect::from_change(&one.change))
             }
-            Action::OnJobs(bulk) => match &bulk.action {
+            Action::Bulk(bulk) => match &bulk.action {
                 BulkAction::Change(change) => self.check_new_fields(change),
                 _ => Ok(()),
             },
@@ -108,13 +108,13 @@ impl Model {
                 _ => Err(Rejection::ScheduleNotFound { schedule: schedule.clone() }),
             },
             Action::DrainWorker { .. }
-            | Action::BoundDeadLetters(_)
+            | Action::SetDeadLetterLimits(_)
             | Action::SetRetention(_)
             | Action::CreateToken(_)
             | Action::RevokeToken(_)
             | Action::CloseCluster { .. }
             | Action::Audit(_)
-            | Action::NoteTokenUse { .. } => Err(invalid(0, "action", ALL_QUEUES_NEEDED)),
+            | Action::RecordTokenUse { .. } => Err(invalid(0, "action", ALL_QUEUES_NEEDED)),
         }
     }
 

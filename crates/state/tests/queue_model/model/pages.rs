@@ -49,21 +49,21 @@ fn check_items(page: &AddChildren) -> Result<(), Rejection> {
 }
 
 impl Set {
-    fn reply(&self, once: CallEffect) -> CommandReply {
+    fn reply(&self, effect: CallEffect) -> CommandReply {
         let (total, added, digest) = (self.total, self.counts().added, self.digest.clone());
-        CommandReply::ChildrenAdded { once, total, added, digest }
+        CommandReply::ChildrenAdded { effect, total, added, digest }
     }
 }
 
 impl Model {
     pub(super) fn add_page(&mut self, page: &AddChildren) -> Result<CommandReply, Rejection> {
         check_items(page)?;
-        let (once, total, digest) = (CallEffect::Duplicate, page.total, page.digest.clone());
-        let without_set = |added| Ok(CommandReply::ChildrenAdded { once, total, added, digest });
+        let (effect, total, digest) = (CallEffect::Duplicate, page.total, page.digest.clone());
+        let without_set = |added| Ok(CommandReply::ChildrenAdded { effect, total, added, digest });
         let parent = match &page.owner {
             SetOwner::Lease(token) => {
                 if let Some(set) = self.repeated_after_release(page, *token) {
-                    return Ok(self.sets[set].reply(once));
+                    return Ok(self.sets[set].reply(effect));
                 }
                 Some(self.held_now(&LeaseRef { job: page.parent.clone(), token: *token })?)
             }
@@ -84,7 +84,7 @@ impl Model {
         let set = parent.and_then(|at| self.set_named(&self.jobs[at], &page.name));
         match parent.zip(set) {
             Some((at, set)) if !self.continues(page, at, set)? => {
-                return Ok(self.sets[set].reply(once));
+                return Ok(self.sets[set].reply(effect));
             }
             Some(_) => {}
             None => {
@@ -101,7 +101,7 @@ impl Model {
         let was_idle = self.version >= 9 && self.sets[set].counts().unfinished == 0;
         for (job, conditions) in children {
             self.remove_outdated(&job.id);
-            let at = self.add_one(&job, &conditions, &page.add.private);
+            let at = self.add_one(&job, &conditions, &page.add.private_queues);
             let index = self.sets[set].counts().added;
             let view = RowView {
                 index,
@@ -113,7 +113,7 @@ impl Model {
                 is_text: false,
             };
             self.sets[set].rows.push(Row { child: Some(self.jobs[at].number), view });
-            self.note_queue_of_child(at);
+            self.record_queue_of_child(at);
         }
         if was_idle || self.sets[set].rows.len() == page.offset as usize + page.add.jobs.len() {
             self.sets[set].paged_at = self.clock;
@@ -133,7 +133,7 @@ impl Model {
     fn repeated_after_release(&self, page: &AddChildren, token: Token) -> Option<usize> {
         let job =
             &self.jobs[self.position_of(&page.parent).filter(|_| !self.is_hidden(&page.parent))?];
-        let end = job.attempts.iter().find(|it| it.token == token.0)?.end.as_ref()?;
+        let end = job.attempts.iter().find(|attempt| attempt.token == token.0)?.end.as_ref()?;
         let set = self.set_named(job, &page.name)?;
         let is_known = page.offset as usize + page.add.jobs.len() <= self.sets[set].rows.len();
         let is_repeat = end.how == AttemptEnd::Released && is_known;
@@ -206,14 +206,14 @@ impl Model {
             |at: &usize| self.numbered(self.sets[self.set_above(&self.jobs[*at])?].id.parent.0);
         let level = std::iter::successors(parent, above).count() as u64;
         for (index, job) in page.add.jobs.iter().enumerate().skip(skipped as usize) {
-            let beside = || jobs.iter().chain([job]).filter(|it| it.queue == job.queue);
-            let bytes = beside().map(|it| it.payload.bytes.len() as u64).sum();
+            let beside = || jobs.iter().chain([job]).filter(|new_job| new_job.queue == job.queue);
+            let bytes = beside().map(|job| job.payload.bytes.len() as u64).sum();
             let count = beside().count() as u64;
             let raise = |limit: u64, page: u64| limit + level.min(4) * limit.min(page);
             let has_room = self.raised_room(&job.queue, (count, bytes), raise).is_ok();
             let is_newest = parent.is_some_and(|at| {
                 self.unfinished_in(&job.queue)
-                    .all(|it| it.number <= self.jobs[at].number || self.set_above(it).is_none())
+                    .all(|job| job.number <= self.jobs[at].number || self.set_above(job).is_none())
             });
             let is_idle = is_idle
                 && (!self.follows_9(Rule::LevelsBoundChildren)
@@ -257,7 +257,8 @@ impl Model {
             }
             rejection
         })?;
-        if let Some((index, job)) = (0..).zip(&jobs).find(|it| self.taken(&it.1.id).is_some()) {
+        if let Some((index, job)) = (0..).zip(&jobs).find(|entry| self.taken(&entry.1.id).is_some())
+        {
             return Err(Rejection::JobIdConflict { job: job.id.clone(), index });
         }
         self.encounter_if(skipped > 0, "page overlaps the added items");
@@ -280,13 +281,13 @@ impl Model {
                 Ok(at)
             }
             (SetOwner::Batch(queue), None) => {
-                let asked = batch_job(page, queue);
-                let batch = NewJob { tags: [].into(), ..asked.clone() };
+                let requested = batch_job(page, queue);
+                let batch = NewJob { tags: [].into(), ..requested.clone() };
                 self.may_add_within(0, &batch)?;
                 self.remove_outdated(&batch.id);
-                let at = self.add_one(&batch, &Conditions::default(), &page.add.private);
+                let at = self.add_one(&batch, &Conditions::default(), &page.add.private_queues);
                 let job = &mut self.jobs[at];
-                (job.asked, job.is_batch, job.waiting) = (asked, true, Some(page.name.clone()));
+                (job.asked, job.is_batch, job.waiting) = (requested, true, Some(page.name.clone()));
                 Ok(at)
             }
             _ => Ok(parent.unwrap()),

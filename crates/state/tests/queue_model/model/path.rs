@@ -85,7 +85,7 @@ impl Model {
     /// The oldest call that a run has missed, and whether its next call is allowed anyway.
     fn missed(&self, at: usize, call: &Proceed) -> Option<(StepName, bool)> {
         let report = call.report.as_ref().filter(|_| self.follows_10(Rule::MissedCallsStop))?;
-        let path = self.path(&self.jobs[at], call.holding.token.0);
+        let path = self.path(&self.jobs[at], call.lease.token.0);
         let mut missed = path.iter().filter(|((kind, name), is_required)| {
             let is_called = report.called.contains(&(*kind, (*name).clone()));
             let is_changed =
@@ -103,8 +103,8 @@ impl Model {
             NextCall::Wait(name) => Some((OutcomeKind::Wait, name)),
             NextCall::End => None,
         };
-        let has_begun =
-            path.iter().any(|it| Some(it.0) == next) && self.follows_10(Rule::BegunCallsAreAllowed);
+        let has_begun = path.iter().any(|entry| Some(entry.0) == next)
+            && self.follows_10(Rule::BegunCallsAreAllowed);
         let is_changed = next.is_some_and(|(_, name)| self.is_changed(report, name))
             && self.follows_10(Rule::ChangedCallsAreAllowed);
         Some(((*name).clone(), has_begun || is_changed))
@@ -125,7 +125,7 @@ impl Model {
             let is_once = item.is_only_attempt
                 && self.follows_10(Rule::InterruptedStepsBlockAllCalls)
                 || asked_once == Some(&item.failure.name);
-            is_once && item.started_by.is_some_and(|starter| starter != call.holding.token.0)
+            is_once && item.started_by.is_some_and(|starter| starter != call.lease.token.0)
         });
         let interrupted = interrupted.filter(|_| self.follows_10(Rule::InterruptedStepsFail));
         interrupted.map(|item| item.failure.name.clone())
@@ -189,11 +189,11 @@ impl Model {
     }
 
     pub(super) fn proceed(&mut self, call: &Proceed) -> Result<CommandReply, Rejection> {
-        let at = match self.held(&call.holding, Verb::Release) {
+        let at = match self.held(&call.lease, Verb::Release) {
             Ok(at) => at,
-            Err(_) if self.ignores(Rule::StopsRepeat) => self.held_now(&call.holding)?,
+            Err(_) if self.ignores(Rule::StopsRepeat) => self.held_now(&call.lease)?,
             Err(Ok(repeated)) => return Ok(repeated),
-            Err(Err(_)) => return self.held(&call.holding, Verb::Fail).unwrap_err(),
+            Err(Err(_)) => return self.held(&call.lease, Verb::Fail).unwrap_err(),
         };
         if self.is_read_only(at) {
             self.encounter("dead letter asks to proceed");
@@ -215,16 +215,16 @@ impl Model {
             Some(obstacle) => {
                 match &obstacle {
                     PathObstacle::Missed(name) => self.stop(at, call, name),
-                    PathObstacle::Interrupted(name) => self.fail_interrupted(&call.holding, name),
+                    PathObstacle::Interrupted(name) => self.fail_interrupted(&call.lease, name),
                 }?;
                 Verdict::Stopped(obstacle)
             }
             None => {
                 if let NextCall::Step { name, max_attempts } = &call.next {
-                    self.start_step(at, &call.holding, name, *max_attempts)?;
+                    self.start_step(at, &call.lease, name, *max_attempts)?;
                 }
                 let has_optional = (call.report.as_ref())
-                    .is_some_and(|report| self.narrow_optional(at, report, call.holding.token.0));
+                    .is_some_and(|report| self.narrow_optional(at, report, call.lease.token.0));
                 if missed.is_none() && self.follows_10(Rule::CatchingUpEndsStops) {
                     self.rev += u64::from(self.jobs[at].stop.is_some());
                     self.end_stop(at, "stop ends when a run catches up");
@@ -239,29 +239,32 @@ impl Model {
     fn start_step(
         &mut self,
         at: usize,
-        holding: &LeaseRef,
+        lease: &LeaseRef,
         name: &StepName,
         max_attempts: Option<u32>,
     ) -> Result<(), Rejection> {
         let job = &self.jobs[at];
         let is_only_attempt = max_attempts.unwrap_or(self.step_attempts(job)) == 1;
-        let known = job.error_items().find(|it| it.failure.name == *name);
-        let has_value = job.saved_values().iter().any(|it| it.0 == SaveTarget::Step(name.clone()));
-        let has_error = known.is_some_and(|it| it.failure.attempt > 0)
+        let known = job.error_items().find(|item| item.failure.name == *name);
+        let has_value =
+            job.saved_values().iter().any(|entry| entry.0 == SaveTarget::Step(name.clone()));
+        let has_error = known.is_some_and(|item| item.failure.attempt > 0)
             && self.follows_10(Rule::StartsKeepErrors);
-        if has_value || has_error || known.is_some_and(|it| it.started_by == Some(holding.token.0))
+        if has_value
+            || has_error
+            || known.is_some_and(|item| item.started_by == Some(lease.token.0))
         {
             return Ok(());
         }
         let is_again = known.is_some();
         let names = usize::from(self.follows_10(Rule::StartsCountAsNames));
-        self.check_own_limits(at, |it| it.is_error_of(name), names, "")?;
+        self.check_own_limits(at, |item| item.is_error_of(name), names, "")?;
 
         self.encounter(if is_again { "step starts again" } else { "step starts" });
-        self.start(holding)?;
+        self.start(lease)?;
         self.rev += 1;
-        self.jobs[at].saved.retain(|it| !it.is_error_of(name));
-        let start = ErrorItem::start(name, holding.token.0, is_only_attempt, WallMs(self.wall));
+        self.jobs[at].saved.retain(|item| !item.is_error_of(name));
+        let start = ErrorItem::start(name, lease.token.0, is_only_attempt, WallMs(self.wall));
         self.keep(at, Item::Error(start));
         if self.ignores(Rule::StartsAreNoProgress) {
             self.count_outcome(at);
@@ -272,11 +275,12 @@ impl Model {
     fn stop(&mut self, at: usize, call: &Proceed, missed: &StepName) -> Result<(), Rejection> {
         let earlier = self.jobs[at].stop.take().filter(|_| self.follows_10(Rule::StopsBackOff));
         self.encounter_if(earlier.is_some(), "job stopped again");
-        let (since, runs) = earlier.map_or((WallMs(self.wall), 1), |it| (it.since, it.runs + 1));
+        let (since, runs) =
+            earlier.map_or((WallMs(self.wall), 1), |stop| (stop.since, stop.runs + 1));
         let stop = Stop { missed: missed.clone(), call: call.next.name().cloned(), since, runs };
 
-        let delay_ms = backoff(&Backoff::default(), &call.holding.job, runs);
-        let release = Release { holding: call.holding.clone(), delay_ms };
+        let delay_ms = backoff(&Backoff::default(), &call.lease.job, runs);
+        let release = Release { lease: call.lease.clone(), delay_ms };
         let reason = format!("the workflow was stopped, because it missed {missed}");
         self.release(&release, Some(reason.into()), false)?;
         self.jobs[at].used += u32::from(self.ignores(Rule::StopsUseNoAttempt));
@@ -289,12 +293,11 @@ impl Model {
         Ok(())
     }
 
-    fn fail_interrupted(&mut self, holding: &LeaseRef, name: &StepName) -> Result<(), Rejection> {
+    fn fail_interrupted(&mut self, lease: &LeaseRef, name: &StepName) -> Result<(), Rejection> {
         let error = format!(
             "step {name} was interrupted, and has only one attempt. Check whether it had its effect: a retry of the job runs it again"
         );
-        let fail =
-            Fail { holding: holding.clone(), error: Some(error.into()), retry: Retry::Never };
+        let fail = Fail { lease: lease.clone(), error: Some(error.into()), retry: Retry::Never };
         self.fail(&fail).map(drop)
     }
 

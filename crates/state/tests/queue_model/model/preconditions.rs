@@ -23,7 +23,7 @@ pub(super) enum Contents {
 
 impl Model {
     /// A caller has just read this version of a record.
-    pub(crate) fn note_version(&mut self, record: &RecordName, version: RecordVersion) {
+    pub(crate) fn record_version(&mut self, record: &RecordName, version: RecordVersion) {
         let contents = self.contents_of(record).expect("only an existing record has a version");
         self.read_versions.insert(version, contents);
     }
@@ -50,8 +50,15 @@ impl Model {
                 Contents::Queue(settings, period_ms, queue.placement, queue.share_limits, policy)
             }
             RecordName::Schedule(name) => {
-                let it = self.schedules.iter().find(|it| it.name == *name)?.clone();
-                Contents::Schedule(it.times, Box::new(it.job), it.conditions, it.missed, it.overlap)
+                let schedule =
+                    self.schedules.iter().find(|schedule| schedule.name == *name)?.clone();
+                Contents::Schedule(
+                    schedule.recurrence,
+                    Box::new(schedule.job),
+                    schedule.conditions,
+                    schedule.missed,
+                    schedule.overlap,
+                )
             }
         })
     }
@@ -82,7 +89,7 @@ impl Model {
             }
             (record, Some(_)) => {
                 let (what, state) = match &record {
-                    RecordName::Job(id) => ("job has changed", self.known(id).map(|it| it.1)),
+                    RecordName::Job(id) => ("job has changed", self.known(id).map(|entry| entry.1)),
                     RecordName::Queue(_) => ("queue has changed", None),
                     RecordName::Schedule(_) => ("schedule has changed", None),
                 };

@@ -24,10 +24,10 @@ impl Model {
         self.review_reservations();
         if count > 0 {
             self.rev += 1;
-            self.note_share_times_in(queue, "period or pause outlives a purge");
+            self.record_share_times_in(queue, "period or pause outlives a purge");
             self.changes.push(Change::Purged { queue: queue.clone() });
         }
-        Ok(CommandReply::Purged { once: CallEffect::First, count })
+        Ok(CommandReply::Purged { effect: CallEffect::First, count })
     }
 
     /// The first of the purged jobs, by queue and then by age, lets go of all it held up.
@@ -41,7 +41,7 @@ impl Model {
 
     pub(super) fn clear(&mut self, at: usize) {
         let Some(purge) = self.jobs[at].purge else { return };
-        self.note_cancelled_run(at);
+        self.record_cancelled_run(at);
         self.edit(at, |job| {
             job.phase = JobState::Cancelled;
             job.purge = None;

@@ -108,7 +108,7 @@ impl Model {
             self.record_mut(name).is_provisional = self.follows_8(Rule::FirstAddDecides);
             self.rev += 1;
         }
-        CommandReply::QueueSet { once: CallEffect::First, is_new }
+        CommandReply::QueueSet { effect: CallEffect::First, is_new }
     }
 
     pub(super) fn unfinished_in(&self, name: &QueueName) -> impl Iterator<Item = &Job> {
@@ -146,7 +146,8 @@ impl Model {
         raise: impl Fn(u64, u64) -> u64,
     ) -> Result<(), Rejection> {
         let (settings, count) = (self.settings(name), self.unfinished_in(name).count() as u64);
-        let exceeded = |limit: Option<u64>, page, it| limit.filter(|at| it > raise(*at, page));
+        let exceeded =
+            |limit: Option<u64>, page, number| limit.filter(|at| number > raise(*at, page));
         if let Some(limit) = exceeded(settings.max_jobs, 1000, count + jobs) {
             return Err(full(name, limit, "unfinished jobs"));
         }
@@ -234,8 +235,8 @@ impl Model {
 
     /// Kinds of the ready jobs of a queue.
     pub(super) fn lanes(&self, name: &QueueName) -> BTreeSet<WorkType> {
-        let places = (0..self.jobs.len()).filter(|at| self.jobs[*at].new.queue == *name);
-        let ready = places.filter(|at| self.is_ready(*at));
+        let locations = (0..self.jobs.len()).filter(|at| self.jobs[*at].new.queue == *name);
+        let ready = locations.filter(|at| self.is_ready(*at));
         ready.map(|at| self.jobs[at].new.work_type.clone()).collect()
     }
 
@@ -310,16 +311,17 @@ impl Model {
         let ConfigureQueue { set, placement: set_placement, shares, only_if, .. } = configure;
         if *only_if == Some(QueuePrecondition::Exists) {
             self.existing(&set.queue)?;
-        } else if only_if.is_some() && self.existing(&set.queue).is_ok_and(|it| !it.is_provisional)
+        } else if only_if.is_some()
+            && self.existing(&set.queue).is_ok_and(|queue| !queue.is_provisional)
         {
             self.encounter("queue that exists left alone");
-            return Ok(CommandReply::QueueSet { once: CallEffect::First, is_new: false });
+            return Ok(CommandReply::QueueSet { effect: CallEffect::First, is_new: false });
         }
         self.check_ranges(configure, period_ms)?;
         let policy = self.policy_after(set, &configure.retries)?;
         let notes = self.notes_after(configure)?;
         let mut is_other = policy != self.policy(&set.queue)
-            || self.record(&set.queue).is_some_and(|it| it.notes != notes);
+            || self.record(&set.queue).is_some_and(|queue| queue.notes != notes);
         if let Patch::Set(target) = &configure.retries.dead_letters_to {
             is_other |= self.ensure_private(target);
         }
@@ -385,13 +387,13 @@ impl Model {
             queue.share_limits = share_limits;
             (queue.retry_policy, queue.notes) = (policy, notes);
         });
-        self.note_share_limits_of(&set.queue, had_limits);
+        self.record_share_limits_of(&set.queue, had_limits);
         let is_shown = was_placed.is_private && !placement.is_private && self.is_open(&set.queue);
         let is_said = self.changes.len() > changes_before;
         if is_shown && !is_said && !self.lanes(&set.queue).is_empty() {
             self.changes.push(Change::Opened { queue: set.queue.clone() });
         }
-        Ok(CommandReply::QueueSet { once: CallEffect::First, is_new })
+        Ok(CommandReply::QueueSet { effect: CallEffect::First, is_new })
     }
 
     pub(super) fn pause(
@@ -417,7 +419,7 @@ impl Model {
                 queue.throttle.resume();
             }
         });
-        Ok(CommandReply::QueueSet { once: CallEffect::First, is_new: false })
+        Ok(CommandReply::QueueSet { effect: CallEffect::First, is_new: false })
     }
 
     pub(super) fn is_private(&self, name: &QueueName) -> bool {
@@ -441,8 +443,8 @@ impl Model {
         queue.retry_policy = RetryPolicy::default();
         queue.notes.clear();
         self.begin_limit_change(name, had_limits.max_leased);
-        self.note_share_limits_of(name, had_limits);
-        self.note_share_times_in(name, "period or pause outlives its queue");
+        self.record_share_limits_of(name, had_limits);
+        self.record_share_times_in(name, "period or pause outlives its queue");
         self.drop_deleted_queues_without_jobs();
         Ok(CommandReply::QueueDeleted(CallEffect::First))
     }

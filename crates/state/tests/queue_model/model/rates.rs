@@ -132,7 +132,7 @@ impl Model {
             self.encounter_all(&[
                 (limits.rate.is_none(), "start in a period whose rate was removed"),
                 (
-                    limits.rate.is_some_and(|it| it != period.rate),
+                    limits.rate.is_some_and(|rate| rate != period.rate),
                     "start in a period of another rate",
                 ),
             ]);
@@ -187,7 +187,7 @@ impl Model {
     }
 
     fn shares_with_times(&self, queue: &QueueName) -> impl Iterator<Item = &Share> {
-        self.periods.keys().chain(self.pauses.keys()).filter(move |it| it.0 == *queue)
+        self.periods.keys().chain(self.pauses.keys()).filter(move |entry| entry.0 == *queue)
     }
 
     pub(super) fn begin_rate_change(&mut self, queue: &QueueName) {
@@ -206,19 +206,24 @@ impl Model {
     /// Updates the next share, by queue and name. It takes another step to find that a queue is done.
     pub(super) fn update_one_share(&mut self) -> bool {
         let Some((queue, done)) = self.rate_changes.pop_first() else { return false };
-        let next =
-            self.shares_with_times(&queue).filter(|it| Some(&it.1) > done.as_ref()).min().cloned();
+        let next = self
+            .shares_with_times(&queue)
+            .filter(|entry| Some(&entry.1) > done.as_ref())
+            .min()
+            .cloned();
         let Some(share) = next else { return true };
         let (before, after) = (self.periods.get(&share), self.current_period(&share));
         let (was_spent, is_spent) =
             (before.is_some_and(Period::is_spent), after.as_ref().is_some_and(Period::is_spent));
         self.encounter_all(&[
             (
-                before.is_some_and(|it| it.began.is_none() && it.window.is_empty()),
+                before.is_some_and(|period| period.began.is_none() && period.window.is_empty()),
                 "period of version 6 converted",
             ),
             (
-                before.zip(after.as_ref()).is_some_and(|(it, after)| it.ends_at != after.ends_at),
+                before
+                    .zip(after.as_ref())
+                    .is_some_and(|(period, after)| period.ends_at != after.ends_at),
                 "period gets another length",
             ),
             (was_spent && !is_spent, "changed rate opens a share"),

@@ -16,12 +16,19 @@ pub(crate) struct Reservation {
 impl Model {
     /// The job that a worker is kept free for.
     pub(super) fn kept_free_for(&self, worker: &WorkerId) -> Option<usize> {
-        let its = self.reservations.iter().find(|it| it.worker.as_ref() == Some(worker))?;
+        let its = self
+            .reservations
+            .iter()
+            .find(|reservation| reservation.worker.as_ref() == Some(worker))?;
         self.jobs.iter().position(|job| job.number == its.job)
     }
 
     pub(super) fn worker_kept_free_for(&self, at: usize) -> Option<&WorkerId> {
-        self.reservations.iter().find(|it| it.job == self.jobs[at].number)?.worker.as_ref()
+        self.reservations
+            .iter()
+            .find(|reservation| reservation.job == self.jobs[at].number)?
+            .worker
+            .as_ref()
     }
 
     /// Whether the worker gets nothing instead of this job, so that it will have capacity for a larger one.
@@ -39,7 +46,7 @@ impl Model {
         let after = self.record(&queue).and_then(|queue| queue.placement.reserve_after_ms);
         let Some(after) = after.filter(|_| first != next) else { return false };
         let clock = self.clock;
-        if !self.reservations.iter().any(|it| it.queue == queue) {
+        if !self.reservations.iter().any(|reservation| reservation.queue == queue) {
             let (worker, free_since) = (None, None);
             self.reservations.push(Reservation {
                 queue: queue.clone(),
@@ -49,7 +56,8 @@ impl Model {
                 free_since,
             });
         }
-        let waits = self.reservations.iter_mut().find(|it| it.queue == queue).unwrap();
+        let waits =
+            self.reservations.iter_mut().find(|reservation| reservation.queue == queue).unwrap();
         if waits.worker.is_some() {
             return false;
         }
@@ -64,23 +72,23 @@ impl Model {
 
     /// None stands whose job cannot be had.
     pub(super) fn review_reservations(&mut self) {
-        for mut it in std::mem::take(&mut self.reservations) {
-            let at = self.jobs.iter().position(|job| job.number == it.job);
-            let record = self.record(&it.queue);
+        for mut reservation in std::mem::take(&mut self.reservations) {
+            let at = self.jobs.iter().position(|job| job.number == reservation.job);
+            let record = self.record(&reservation.queue);
             let is_wanted = record.is_some_and(|queue| queue.placement.reserve_after_ms.is_some());
             let stands = is_wanted && at.is_some_and(|at| self.is_ready(at));
             let is_closed = stands && at.is_some_and(|at| !self.has_open_share(at));
-            if stands && it.worker.is_some() {
-                let has_others = !is_closed && !self.held_back_in(&it.queue).is_empty();
+            if stands && reservation.worker.is_some() {
+                let has_others = !is_closed && !self.held_back_in(&reservation.queue).is_empty();
                 self.encounter_if(is_closed, "reserved worker released by a closed share");
                 self.encounter_if(has_others, "worker stays reserved beside a closed share");
             }
-            if !stands || is_closed || !self.is_open(&it.queue) {
-                self.let_go.extend(it.worker.take());
-                it.free_since = None;
+            if !stands || is_closed || !self.is_open(&reservation.queue) {
+                self.let_go.extend(reservation.worker.take());
+                reservation.free_since = None;
             }
             if stands {
-                self.reservations.push(it);
+                self.reservations.push(reservation);
             }
         }
     }
@@ -88,17 +96,17 @@ impl Model {
     /// Nobody is kept free any more for a job that leaves its position.
     pub(super) fn forget_reservation_for(&mut self, at: usize) {
         let number = self.jobs[at].number;
-        for it in std::mem::take(&mut self.reservations) {
-            if it.job == number {
-                self.let_go.extend(it.worker);
+        for reservation in std::mem::take(&mut self.reservations) {
+            if reservation.job == number {
+                self.let_go.extend(reservation.worker);
             } else {
-                self.reservations.push(it);
+                self.reservations.push(reservation);
             }
         }
     }
 
     /// A worker has ended a job that needed something.
-    pub(super) fn note_free(&mut self, worker: &WorkerId) {
+    pub(super) fn record_free(&mut self, worker: &WorkerId) {
         let takes = |job: &super::Job| {
             let mut needs = job.needs().into_values();
             leased(job.phase)
@@ -107,8 +115,10 @@ impl Model {
         };
         let clock = self.clock;
         if !self.jobs.iter().any(takes)
-            && let Some(its) =
-                self.reservations.iter_mut().find(|it| it.worker.as_ref() == Some(worker))
+            && let Some(its) = self
+                .reservations
+                .iter_mut()
+                .find(|reservation| reservation.worker.as_ref() == Some(worker))
         {
             its.free_since.get_or_insert(clock);
         }
@@ -116,15 +126,18 @@ impl Model {
 
     /// When a worker that takes nothing may have other jobs again, and the queue.
     pub(super) fn next_reservation_over(&self) -> Option<(u64, QueueName)> {
-        let free =
-            self.reservations.iter().filter_map(|it| Some((it.free_since? + 5_000, &it.queue)));
+        let free = self
+            .reservations
+            .iter()
+            .filter_map(|reservation| Some((reservation.free_since? + 5_000, &reservation.queue)));
         free.min().map(|(at, queue)| (at, queue.clone()))
     }
 
     pub(super) fn one_reservation_over(&mut self) -> bool {
         let over = self.next_reservation_over().filter(|over| over.0 <= self.clock);
         let Some((_, queue)) = over else { return false };
-        let its = self.reservations.iter_mut().find(|it| it.queue == queue).unwrap();
+        let its =
+            self.reservations.iter_mut().find(|reservation| reservation.queue == queue).unwrap();
         its.free_since = None;
         self.let_go.extend(its.worker.take());
         self.encounter("worker kept free in vain");

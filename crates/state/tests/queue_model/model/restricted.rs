@@ -14,7 +14,7 @@ pub(super) fn is_among(patterns: &[String], queue: &QueueName) -> bool {
 
 impl Model {
     pub(super) fn within(&mut self, within: &RestrictedCommand) -> Result<CommandReply, Rejection> {
-        let patterns = within.reach.0.iter().map(ToString::to_string).collect();
+        let patterns = within.restriction.0.iter().map(ToString::to_string).collect();
         if matches!(within.command, Command::Operate(_) | Command::OperateIf(..)) {
             self.operator_reach = Some(patterns);
             let result = self.command(&within.command);
@@ -22,26 +22,26 @@ impl Model {
             return result;
         }
 
-        self.reach = Some(patterns);
-        self.note_jobs_named_by(&within.command);
+        self.restriction = Some(patterns);
+        self.record_jobs_named_by(&within.command);
         let was_hidden =
-            matches!(&within.command, Command::Fail(it) if self.is_hidden(&it.holding.job));
+            matches!(&within.command, Command::Fail(fail) if self.is_hidden(&fail.lease.job));
         let mut result = self.command(&within.command);
         self.encounter_if(was_hidden && result.is_ok(), "fail repeated after a move out of reach");
-        if let Ok(CommandReply::Completed { then, .. }) = &mut result
+        if let Ok(CommandReply::Completed { follow_ups, .. }) = &mut result
             && !self.ignores(Rule::ThenIsFiltered)
-            && then.iter().any(|job| !self.reaches(&job.queue))
+            && follow_ups.iter().any(|job| !self.reaches(&job.queue))
         {
-            then.retain(|job| self.reaches(&job.queue));
+            follow_ups.retain(|job| self.reaches(&job.queue));
             self.encounter("foreign job left out of a repeated then");
         }
-        self.reach = None;
+        self.restriction = None;
         result
     }
 
     /// Whether the caller's token is for this queue.
     pub(super) fn reaches(&self, queue: &QueueName) -> bool {
-        self.reach.as_ref().is_none_or(|patterns| is_among(patterns, queue))
+        self.restriction.as_ref().is_none_or(|patterns| is_among(patterns, queue))
     }
 
     /// The queue in which a job is now, or from which it left.
@@ -52,7 +52,7 @@ impl Model {
 
     /// Whether a job or a tombstone has this id, and isn't the caller's.
     fn is_foreign(&self, id: &JobId) -> bool {
-        self.reach.is_some()
+        self.restriction.is_some()
             && match self.queue_of(id) {
                 Some(queue) => !self.reaches(queue),
                 None => self.grave_of(id).is_some() && !self.ignores(Rule::OldTombstonesAreForeign),
@@ -86,53 +86,61 @@ impl Model {
         Err(Rejection::JobIdConflict { job: job.id.clone(), index: u32::try_from(index).unwrap() })
     }
 
-    fn note_jobs_named_by(&mut self, command: &Command) {
+    fn record_jobs_named_by(&mut self, command: &Command) {
         let (what, ids): (_, Vec<&JobId>) = match command {
             Command::Add(state::Add { jobs })
-            | Command::AddWith(state::AddWithConditions { jobs, .. }) => {
+            | Command::AddWithConditions(state::AddWithConditions { jobs, .. }) => {
                 ("foreign dependency", jobs.iter().flat_map(|job| &job.depends_on).collect())
             }
             Command::AddUnique(unique) => (
                 "foreign dependency",
                 unique.add.jobs.iter().flat_map(|job| &job.depends_on).collect(),
             ),
-            Command::CompleteUnique(it) => {
-                ("foreign job met by complete", vec![&it.with.complete.holding.job])
+            Command::CompleteUnique(complete) => {
+                ("foreign job met by complete", vec![&complete.with.complete.lease.job])
             }
-            Command::PauseShare(it) | Command::PauseQueue(it) => {
-                ("foreign job met by a pause", vec![&it.holding.job])
+            Command::PauseShare(pause) | Command::PauseQueue(pause) => {
+                ("foreign job met by a pause", vec![&pause.lease.job])
             }
-            Command::AddTo(it) => ("foreign dependency", it.job.depends_on.iter().collect()),
-            Command::SetLease(it) => ("foreign job met by a new lease", vec![&it.holding.job]),
-            Command::CancelLate(it) => ("foreign job met by a late cancel", vec![&it.holding.job]),
-            Command::Start(holding) => ("foreign job met by start", vec![&holding.job]),
+            Command::AddToExistingQueue(add) => {
+                ("foreign dependency", add.job.depends_on.iter().collect())
+            }
+            Command::SetLease(set_lease) => {
+                ("foreign job met by a new lease", vec![&set_lease.lease.job])
+            }
+            Command::CancelByToken(cancel) => {
+                ("foreign job met by a late cancel", vec![&cancel.lease.job])
+            }
+            Command::Start(lease) => ("foreign job met by start", vec![&lease.job]),
             Command::Heartbeat(heartbeat) => {
-                let ids = heartbeat.items.iter().map(|beat| &beat.holding.job);
+                let ids = heartbeat.items.iter().map(|item| &item.lease.job);
                 ("foreign job met by heartbeat", ids.collect())
             }
-            Command::Complete(it) => ("foreign job met by complete", vec![&it.holding.job]),
-            Command::CompleteWith(it) => {
-                ("foreign job met by complete", vec![&it.complete.holding.job])
+            Command::Complete(complete) => {
+                ("foreign job met by complete", vec![&complete.lease.job])
             }
-            Command::Fail(it) => ("foreign job met by fail", vec![&it.holding.job]),
-            Command::Release(it) => ("foreign job met by release", vec![&it.holding.job]),
-            Command::ReleaseWith(it) => {
-                ("foreign job met by release", vec![&it.release.holding.job])
+            Command::CompleteWithConditions(complete) => {
+                ("foreign job met by complete", vec![&complete.complete.lease.job])
             }
-            Command::Save(it) => ("foreign job met by save", vec![&it.holding.job]),
-            Command::Wait(it) => ("foreign job met by wait", vec![&it.holding.job]),
-            Command::WaitWith(it) => {
-                ("foreign job met by a workflow's wait", vec![&it.wait.holding.job])
+            Command::Fail(fail) => ("foreign job met by fail", vec![&fail.lease.job]),
+            Command::Release(release) => ("foreign job met by release", vec![&release.lease.job]),
+            Command::ReleaseWithDetails(release) => {
+                ("foreign job met by release", vec![&release.release.lease.job])
             }
-            Command::Proceed(it) => ("foreign job met by proceed", vec![&it.holding.job]),
-            Command::Send(it) => ("foreign job met by send", vec![&it.job]),
-            Command::Restart(it) => ("foreign job met by restart", vec![&it.holding.job]),
-            Command::MarkAttempt(it, _) => ("foreign job met by a mark", vec![&it.job]),
-            Command::Signal(it) | Command::SignalWith { signal: it, .. } => {
-                ("foreign job met by signal", vec![&it.job])
+            Command::Save(save) => ("foreign job met by save", vec![&save.lease.job]),
+            Command::Wait(wait) => ("foreign job met by wait", vec![&wait.lease.job]),
+            Command::WorkflowWait(wait) => {
+                ("foreign job met by a workflow's wait", vec![&wait.wait.lease.job])
             }
-            Command::AddChildren(it) => ("foreign job met by a page", vec![&it.parent]),
-            Command::Cancel(it) => ("foreign job met by cancel", vec![&it.job]),
+            Command::Proceed(proceed) => ("foreign job met by proceed", vec![&proceed.lease.job]),
+            Command::SendMessage(message) => ("foreign job met by send", vec![&message.job]),
+            Command::Restart(restart) => ("foreign job met by restart", vec![&restart.lease.job]),
+            Command::MarkAttempt(lease, _) => ("foreign job met by a mark", vec![&lease.job]),
+            Command::Signal(signal) | Command::SignalWithDigest { signal, .. } => {
+                ("foreign job met by signal", vec![&signal.job])
+            }
+            Command::AddChildren(page) => ("foreign job met by a page", vec![&page.parent]),
+            Command::Cancel(cancel) => ("foreign job met by cancel", vec![&cancel.job]),
             other => panic!("{other:?} isn't about single jobs"),
         };
         for id in ids {

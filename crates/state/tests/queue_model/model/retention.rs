@@ -47,8 +47,8 @@ impl Model {
     pub(super) fn id_kept_until(&self, job: &Job) -> u64 {
         let ended = job.buried_from - self.limits.retention_ms;
         let since_its_end =
-            |it: &&(u64, u64)| it.0 >= ended && self.follows(Rule::IdsKeepDeadlines);
-        let former = self.former_retentions.iter().filter(since_its_end).map(|it| it.1);
+            |entry: &&(u64, u64)| entry.0 >= ended && self.follows(Rule::IdsKeepDeadlines);
+        let former = self.former_retentions.iter().filter(since_its_end).map(|entry| entry.1);
         let longest = former.chain([self.retention, self.retention_of(job)]).max().unwrap();
         ended + longest + self.tombstone_after(longest)
     }
@@ -59,7 +59,8 @@ impl Model {
 
     pub(super) fn due_grave(&self) -> Option<usize> {
         let candidates = if self.follows_8(Rule::IdsLeaveByDeadline) { usize::MAX } else { 1 };
-        let (until, at) = self.graves.iter().map(|it| it.until).zip(0..candidates).min()?;
+        let (until, at) =
+            self.graves.iter().map(|tombstone| tombstone.until).zip(0..candidates).min()?;
         let is_cut_off = self.graves[0].cutoff.is_some_and(|cutoff| cutoff <= self.clock);
         if until <= self.clock { Some(at) } else { is_cut_off.then_some(0) }
     }

@@ -15,14 +15,14 @@ impl Model {
         dependencies: Dependencies,
     ) -> Result<CommandReply, Rejection> {
         if self.retry_stopped(id) {
-            return Ok(CommandReply::Retried { once: CallEffect::First, jobs: vec![id.clone()] });
+            return Ok(CommandReply::Retried { effect: CallEffect::First, jobs: vec![id.clone()] });
         }
         let at = self.check_retry(id, dependencies)?;
         if self.jobs[at].is_unsaved && self.follows_8(Rule::UnsavedJobsRefuseRetries) {
             return self.refuse(at, SavedRefusal::UnsavedOutcomes);
         }
         self.put_back(at, dependencies);
-        Ok(CommandReply::Retried { once: CallEffect::First, jobs: vec![id.clone()] })
+        Ok(CommandReply::Retried { effect: CallEffect::First, jobs: vec![id.clone()] })
     }
 
     pub(super) fn check_retry(
@@ -73,7 +73,7 @@ impl Model {
         for id in &jobs {
             self.put_back(self.position_of(id).unwrap(), Dependencies::Await);
         }
-        Ok(CommandReply::Retried { once: CallEffect::First, jobs })
+        Ok(CommandReply::Retried { effect: CallEffect::First, jobs })
     }
 
     /// Whether a bulk retry skips the job: a completed one that had saved, or an unsuccessful child that has lost its set.
@@ -138,11 +138,11 @@ impl Model {
         if self.jobs[at].phase == JobState::Completed || self.ignores(Rule::RetriesResume) {
             self.jobs[at].saved.retain(|item| matches!(item, Item::Key(_)));
         }
-        self.note_errors_at_retry(at);
+        self.record_errors_at_retry(at);
         self.encounter_if(!self.jobs[at].saved.is_empty(), "retry resumes");
         let Marks { source, is_moved_out, .. } = std::mem::take(&mut self.jobs[at].marks);
         self.jobs[at].marks.source = source.filter(|_| !is_moved_out);
-        let is_running = |it: &Job| self.are_in_line(&self.jobs[at], it) && leased(it.phase);
+        let is_running = |job: &Job| self.are_in_line(&self.jobs[at], job) && leased(job.phase);
         if self.jobs[at..].iter().any(is_running) {
             self.encounter("put back before a leased one of its group");
         }
@@ -152,18 +152,18 @@ impl Model {
         let ignores =
             dependencies == Dependencies::Ignore && self.follows(Rule::DependenciesCanBeIgnored);
         let has_ignored = ignores && !std::mem::take(&mut awaited).is_empty();
-        let mut unmet: Vec<JobId> = awaited.iter().map(|it| it.new.id.clone()).collect();
-        let awaits = |is_such: &dyn Fn(&Job) -> bool| awaited.iter().any(|it| is_such(it));
+        let mut unmet: Vec<JobId> = awaited.iter().map(|job| job.new.id.clone()).collect();
+        let awaits = |is_such: &dyn Fn(&Job) -> bool| awaited.iter().any(|job| is_such(job));
         self.encounter_all(&[
             (has_ignored, "put back without its dependencies"),
             (job.marks.source.is_some(), "put back as a dead letter"),
             (
-                awaits(&|it| it.number > job.number && job.is_of_group_of(it)),
+                awaits(&|other| other.number > job.number && job.is_of_group_of(other)),
                 "put back behind a later job of another line",
             ),
-            (awaits(&|it| it.phase == JobState::Failed), "put back behind a failed one"),
-            (awaits(&|it| it.phase == JobState::Expired), "put back behind an expired one"),
-            (awaits(&|it| it.marks.source.is_some()), "put back behind a dead letter"),
+            (awaits(&|job| job.phase == JobState::Failed), "put back behind a failed one"),
+            (awaits(&|job| job.phase == JobState::Expired), "put back behind an expired one"),
+            (awaits(&|job| job.marks.source.is_some()), "put back behind a dead letter"),
         ]);
         if let Some(least) = self.jobs[at].held_to.depends_min {
             let completed = self.dependencies_of(&self.own_dependencies(&self.jobs[at])).0;
@@ -199,8 +199,8 @@ impl Model {
             job.expires_at = expires_at;
         });
         self.restart_age(at, "age from a retry");
-        self.note_key_met_by(at, "put back beside a job with its key");
-        self.note_if_held_back(at, "put back into a closed share");
+        self.record_key_met_by(at, "put back beside a job with its key");
+        self.record_if_held_back(at, "put back into a closed share");
         self.reopen_sets(at);
     }
 }

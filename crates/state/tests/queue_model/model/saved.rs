@@ -76,8 +76,9 @@ impl Item {
                 let copies = usize::from(wait.signal.is_some() && wait.message().is_none())
                     + usize::from(wait.receive.is_some())
                     + usize::from(!wait.topics().is_empty());
-                let topics = wait.topics().iter().chain(wait.message().map(|it| &it.topic));
-                copies * name + topics.map(|it| it.as_str().len()).sum::<usize>()
+                let topics =
+                    wait.topics().iter().chain(wait.message().map(|message| &message.topic));
+                copies * name + topics.map(|name| name.as_str().len()).sum::<usize>()
             }
             Self::Error(error) => error.failure.kind.len(),
             Self::Unread(message) => message.topic.as_str().len(),
@@ -110,7 +111,7 @@ impl Job {
             _ => None,
         });
         let mut values: Vec<_> = values.collect();
-        values.sort_by_key(|it| matches!(it.0, SaveTarget::Checkpoint(_)));
+        values.sort_by_key(|entry| matches!(entry.0, SaveTarget::Checkpoint(_)));
         values
     }
 }
@@ -124,7 +125,8 @@ impl Model {
 
     /// Whether a job has saved something that a `replace` must not discard.
     pub(super) fn has_progress(&self, at: usize) -> bool {
-        let is_retry = |item: &Item| matches!(item, Item::Error(it) if !it.failure.is_final);
+        let is_retry =
+            |item: &Item| matches!(item, Item::Error(error_item) if !error_item.failure.is_final);
         let retries_count = self.ignores(Rule::StepRetriesAreSuperseded);
         self.jobs[at].saved.iter().any(|item| !item.is_mark() && (retries_count || !is_retry(item)))
     }
@@ -146,7 +148,7 @@ impl Model {
         names: usize,
         value: &str,
     ) -> Result<(), Rejection> {
-        let kept = self.jobs[at].saved.iter().filter(|it| !is_replaced(it));
+        let kept = self.jobs[at].saved.iter().filter(|item| !is_replaced(item));
         self.check_limits(at, kept.map(Item::usage), names, value)
     }
 
@@ -169,9 +171,9 @@ impl Model {
         value: &str,
     ) -> Result<(), Rejection> {
         let halves = if self.follows_8(Rule::SignalsHaveOwnLimits) { 1 } else { 2 };
-        let counted = usages.flat_map(|it| it.into_iter().take(halves));
+        let counted = usages.flat_map(|usage| usage.into_iter().take(halves));
         let (names, bytes) =
-            counted.fold((names, value.len()), |sum, it| (sum.0 + it.0, sum.1 + it.1));
+            counted.fold((names, value.len()), |sum, entry| (sum.0 + entry.0, sum.1 + entry.1));
         if names > 1000 || bytes > 1 << 20 {
             return self.refuse(at, SavedRefusal::OverLimit);
         }
@@ -196,19 +198,20 @@ impl Model {
     }
 
     pub(super) fn save(&mut self, save: &Save) -> Result<CommandReply, Rejection> {
-        let Save { holding, target, value } = save;
+        let Save { lease, target, value } = save;
         let (target, is_outcome) = match target {
-            SaveTarget::StepError(failure) => return self.save_error(holding, failure, value),
+            SaveTarget::StepError(failure) => return self.save_error(lease, failure, value),
             SaveTarget::WorkflowStep(name) => (&SaveTarget::Step(name.clone()), true),
             SaveTarget::Step(_) | SaveTarget::Checkpoint(_) => (target, false),
         };
-        let at = self.held_now(holding)?;
+        let at = self.held_now(lease)?;
         let (values, is_step) =
             (self.jobs[at].saved_values(), matches!(target, SaveTarget::Step(_)));
-        if let Some(is_same) = values.iter().find(|it| it.0 == *target).map(|it| it.1 == *value)
+        if let Some(is_same) =
+            values.iter().find(|entry| entry.0 == *target).map(|entry| entry.1 == *value)
             && (is_same || is_step && self.follows(Rule::FirstValueStays))
         {
-            return Ok(CommandReply::Saved { once: CallEffect::Duplicate, is_same });
+            return Ok(CommandReply::Saved { effect: CallEffect::Duplicate, is_same });
         }
         let (last, is_new) = match values.last() {
             Some((SaveTarget::Checkpoint(last), before, _)) => (*last, is_step || before != value),
@@ -236,7 +239,7 @@ impl Model {
             "value replaces an error",
         );
         if self.follows(Rule::SavesStart) {
-            self.start(holding)?;
+            self.start(lease)?;
         }
         self.encounter_if(!is_new, "checkpoint with the same value");
         self.rev += 1;
@@ -246,7 +249,7 @@ impl Model {
         if is_outcome {
             self.count_outcome(at);
         }
-        Ok(CommandReply::Saved { once: CallEffect::First, is_same: true })
+        Ok(CommandReply::Saved { effect: CallEffect::First, is_same: true })
     }
 
     /// Whether the attempt that has lost its lease doesn't count. No random history has 1,000 of them.
@@ -383,7 +386,7 @@ impl Model {
         self.forget_sets(at);
         if moves_back {
             self.move_back(id, None)?;
-            return Ok(CommandReply::Retried { once: CallEffect::First, jobs: vec![id.clone()] });
+            return Ok(CommandReply::Retried { effect: CallEffect::First, jobs: vec![id.clone()] });
         }
         self.jobs[at].is_unsaved = false;
         self.retry_job(id, dependencies)

@@ -19,7 +19,7 @@ impl Model {
 
     fn done(&mut self, is_new: bool) -> CommandReply {
         self.rev += 1;
-        CommandReply::OnSchedule { once: CallEffect::First, is_new, jobs: Vec::new() }
+        CommandReply::ScheduleChanged { effect: CallEffect::First, is_new, jobs: Vec::new() }
     }
 
     pub(super) fn set_schedule(&mut self, set: &SetSchedule) -> Result<CommandReply, Rejection> {
@@ -46,7 +46,7 @@ impl Model {
         let was_paused = before.as_ref().is_some_and(|before| before.is_paused);
         let mut next = set.next;
         if let Some(before) = &before
-            && before.times == set.times
+            && before.recurrence == set.recurrence
             && !was_paused
             && before.next.is_some()
         {
@@ -55,7 +55,7 @@ impl Model {
         }
         let schedule = Schedule {
             name: set.schedule.clone(),
-            times: set.times.clone(),
+            recurrence: set.recurrence.clone(),
             job: set.job.clone(),
             conditions: set.conditions.clone(),
             missed: set.missed,
@@ -101,7 +101,11 @@ impl Model {
     ) -> Result<CommandReply, Rejection> {
         let index = self.index_of_schedule(name)?;
         let job = self.add_of_schedule(index, job)?;
-        Ok(CommandReply::OnSchedule { once: CallEffect::First, is_new: false, jobs: vec![job] })
+        Ok(CommandReply::ScheduleChanged {
+            effect: CallEffect::First,
+            is_new: false,
+            jobs: vec![job],
+        })
     }
 
     /// Returns the id of the job that counts as the run.
@@ -135,7 +139,7 @@ impl Model {
         job.tags.insert("schedule".into(), schedule.name.to_string());
         match self.add(&[job], &[held_to], &[], &BTreeSet::new()) {
             Ok(CommandReply::Added(added)) => {
-                self.schedules[index].added += u64::from(added[0].once == CallEffect::First);
+                self.schedules[index].added += u64::from(added[0].effect == CallEffect::First);
             }
             Err(Rejection::JobIdConflict { .. }) if !is_elsewhere => {
                 self.encounter("time with a job already");
@@ -152,8 +156,8 @@ impl Model {
         if schedule.is_paused || is_late && self.ignored != Some(Rule::EachTimeOnce) {
             self.encounter("time that somebody else had kept");
             let jobs = Vec::new();
-            return Ok(CommandReply::OnSchedule {
-                once: CallEffect::Duplicate,
+            return Ok(CommandReply::ScheduleChanged {
+                effect: CallEffect::Duplicate,
                 is_new: false,
                 jobs,
             });
@@ -206,6 +210,6 @@ impl Model {
         if !jobs.is_empty() {
             self.encounter("time kept");
         }
-        Ok(CommandReply::OnSchedule { once: CallEffect::First, is_new: false, jobs })
+        Ok(CommandReply::ScheduleChanged { effect: CallEffect::First, is_new: false, jobs })
     }
 }

@@ -23,7 +23,8 @@ impl Model {
 
     pub(super) fn stale_session(&self, claim: &Claim) -> Option<Rejection> {
         let session = claim.session?;
-        let is_its = |it: &&Worker| self.is_same_worker(&it.id, &claim.worker, Rule::SessionsApart);
+        let is_its =
+            |worker: &&Worker| self.is_same_worker(&worker.id, &claim.worker, Rule::SessionsApart);
         let worker = self.workers.iter().find(is_its)?;
         (worker.over >= Some(session)).then(|| Rejection::StaleSession {
             current: worker.session.unwrap(),
@@ -38,7 +39,7 @@ impl Model {
     }
 
     /// A claim succeeded: all before its session are over.
-    pub(super) fn note_session_of(&mut self, claim: &Claim) {
+    pub(super) fn record_session_of(&mut self, claim: &Claim) {
         let (clock, wall) = (self.clock, self.wall);
         let Some(session) = claim.session else { return };
         let Some(worker) = self.worker_mut(&claim.worker) else { return };
@@ -99,7 +100,7 @@ impl Model {
         true
     }
 
-    pub(super) fn note_sessions_left_over(&mut self) {
+    pub(super) fn record_sessions_left_over(&mut self) {
         if self.next_of_sessions_over().is_some() {
             self.encounter("session not wholly ended by its entry");
         }
@@ -110,7 +111,9 @@ impl Model {
         let mut views: Vec<SessionView> = Vec::new();
         for job in self.jobs.iter().filter(|job| job.is_leased()) {
             let Some((worker, session, _)) = job.last_session() else { continue };
-            let known = views.iter_mut().find(|it| it.worker == *worker && it.session == session);
+            let known = views.iter_mut().find(|session_view| {
+                session_view.worker == *worker && session_view.session == session
+            });
             if let Some(view) = known {
                 view.held += 1;
             } else if !self.is_over(worker, session) {
@@ -121,9 +124,9 @@ impl Model {
         views
     }
 
-    pub(crate) fn session_under(&self, holding: &LeaseRef) -> Option<(WorkerId, u64)> {
-        let job = self.jobs.iter().find(|job| job.new.id == holding.job)?;
+    pub(crate) fn session_under(&self, lease: &LeaseRef) -> Option<(WorkerId, u64)> {
+        let job = self.jobs.iter().find(|job| job.new.id == lease.job)?;
         let (worker, session, token) = job.last_session()?;
-        (job.is_leased() && token == holding.token.0).then(|| (worker.clone(), session))
+        (job.is_leased() && token == lease.token.0).then(|| (worker.clone(), session))
     }
 }

@@ -40,7 +40,7 @@ impl Model {
     }
 
     fn spent_until(&self, share: &Share) -> Option<u64> {
-        self.periods.get(share).filter(|it| it.is_spent()).map(|period| period.ends_at)
+        self.periods.get(share).filter(|period| period.is_spent()).map(|period| period.ends_at)
     }
 
     pub(super) fn is_share_open(&self, share: &Share) -> bool {
@@ -86,8 +86,8 @@ impl Model {
     pub(crate) fn limited_shares(&self, queue: &QueueName) -> Vec<LimitedShare> {
         let with_leases = self.jobs.iter().filter(|job| leased(job.phase)).filter_map(Job::share);
         let all = self.periods.keys().chain(self.pauses.keys()).cloned().chain(with_leases);
-        let is_listed = |it: &Share| {
-            it.0 == *queue && !self.is_share_open(it) && !self.ignores(Rule::LimitedShares)
+        let is_listed = |entry: &Share| {
+            entry.0 == *queue && !self.is_share_open(entry) && !self.ignores(Rule::LimitedShares)
         };
         let view = |share: Share| LimitedShare {
             paused_until: self.pauses.get(&share).copied().map(ClockMs),
@@ -138,13 +138,13 @@ impl Model {
         pause: &PauseShare,
     ) -> Result<CommandReply, Rejection> {
         in_range("pause_share_ms", Patch::Set(pause.ms), 1, DAY_MS)?;
-        let held = self.held_now(&pause.holding);
+        let held = self.held_now(&pause.lease);
         if let Ok(at) = held
             && self.follows(Rule::DelaysAreProtected)
         {
             self.jobs[at].attempts.last_mut().unwrap().has_paused_share = true;
         }
-        let share = self.position_of(&pause.holding.job).and_then(|at| self.jobs[at].share());
+        let share = self.position_of(&pause.lease.job).and_then(|at| self.jobs[at].share());
         match share {
             Some(share) if held.is_ok() || self.ignores(Rule::PauseNeedsToken) => {
                 self.encounter("share paused by a worker");
@@ -170,7 +170,7 @@ impl Model {
             self.rev += u64::from(has_pause || has_period);
             self.set_times(&share, None, None);
         }
-        Ok(CommandReply::QueueSet { once: CallEffect::First, is_new: false })
+        Ok(CommandReply::QueueSet { effect: CallEffect::First, is_new: false })
     }
 
     /// Of two pauses, the later end holds.
@@ -188,9 +188,9 @@ impl Model {
     pub(super) fn set_times(&mut self, share: &Share, period: Option<Period>, pause: Option<u64>) {
         let was_open = self.is_share_open(share);
         self.periods.remove(share);
-        self.periods.extend(period.map(|it| (share.clone(), it)));
+        self.periods.extend(period.map(|period| (share.clone(), period)));
         self.pauses.remove(share);
-        self.pauses.extend(pause.map(|it| (share.clone(), it)));
+        self.pauses.extend(pause.map(|pause| (share.clone(), pause)));
         self.review_reservations();
         if !was_open && self.is_share_open(share) && !self.ready_of(share).is_empty() {
             self.encounter("end of a period or pause announced");
@@ -224,37 +224,38 @@ impl Model {
     }
 
     /// Notes a case if a share of this queue has a period or a pause.
-    pub(super) fn note_share_times_in(&mut self, queue: &QueueName, what: &'static str) {
-        let has_times = self.periods.keys().chain(self.pauses.keys()).any(|it| it.0 == *queue);
+    pub(super) fn record_share_times_in(&mut self, queue: &QueueName, what: &'static str) {
+        let has_times =
+            self.periods.keys().chain(self.pauses.keys()).any(|entry| entry.0 == *queue);
         self.encounter_if(has_times, what);
     }
 
     /// Notes a case if this job waits only for its share.
-    pub(super) fn note_if_held_back(&mut self, at: usize, what: &'static str) {
+    pub(super) fn record_if_held_back(&mut self, at: usize, what: &'static str) {
         self.encounter_if(!self.has_open_share(at) && self.is_ready(at), what);
     }
 
     /// The limits of a queue's shares have been set.
-    pub(super) fn note_share_limits_of(&mut self, queue: &QueueName, before: ShareLimits) {
+    pub(super) fn record_share_limits_of(&mut self, queue: &QueueName, before: ShareLimits) {
         let ShareLimits { rate, period_ms, .. } = self.share_limits(queue);
         if self.version >= 7 && (rate, period_ms) != (before.rate, before.period_ms) {
             self.begin_rate_change(queue);
         }
         let limit = self.share_limits(queue).max_leased;
         let Some(limit) = limit.filter(|_| limit != before.max_leased) else { return };
-        let mut shares = self.jobs.iter().filter_map(Job::share).filter(|it| it.0 == *queue);
+        let mut shares = self.jobs.iter().filter_map(Job::share).filter(|entry| entry.0 == *queue);
         let is_exceeded = shares.any(|share| self.leases_of(&share) > limit);
         self.encounter_if(is_exceeded, "limit lowered below a share's leases");
     }
 
     /// A job is about to be granted, while other jobs of its queue may wait for their shares.
-    pub(super) fn note_shares_passed_by(&mut self, granted: usize) {
+    pub(super) fn record_shares_passed_by(&mut self, granted: usize) {
         for at in self.held_back_in(&self.jobs[granted].new.queue) {
             let (job, share) = (&self.jobs[at], self.jobs[at].share().unwrap());
             let is_full = self.reached_limit(&share).is_some();
-            let running = || self.jobs.iter().filter(|it| it.is_of(&share) && leased(it.phase));
-            let has_other_type = running().all(|it| it.new.work_type != job.new.work_type);
-            let has_other_priority = running().all(|it| it.new.priority != job.new.priority);
+            let running = || self.jobs.iter().filter(|job| job.is_of(&share) && leased(job.phase));
+            let has_other_type = running().all(|other| other.new.work_type != job.new.work_type);
+            let has_other_priority = running().all(|other| other.new.priority != job.new.priority);
             self.encounter_all(&[
                 (is_full, "granted past a share at its limit"),
                 (is_full && has_other_type, "share's limit holds over types"),

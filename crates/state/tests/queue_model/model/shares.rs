@@ -74,7 +74,7 @@ impl Model {
         self.line.next += 1;
     }
 
-    pub(super) fn note_served(&mut self, at: usize) {
+    pub(super) fn record_served(&mut self, at: usize) {
         let of = self.share_of(at);
         let has_turn = self.line.turns.iter().any(|turn| turn.0 == of);
         if self.has_shares(&of.0) && (of.2.is_none() || has_turn) {
@@ -90,10 +90,10 @@ impl Model {
 
     /// Of these jobs of one queue, the next: by priority, then by its share's turn, then by age.
     pub(super) fn next_of(&self, jobs: &[usize]) -> Option<usize> {
-        let place = |at: &usize| {
+        let position_of = |at: &usize| {
             let job = &self.jobs[*at];
             (100 - job.new.priority.min(100), self.turn_of(*at), job.number)
         };
-        jobs.iter().copied().min_by_key(place)
+        jobs.iter().copied().min_by_key(position_of)
     }
 }

@@ -27,7 +27,8 @@ impl Model {
         let is_in_time = |message: &Message| {
             Some(message.sent) <= wait.deadline || self.ignores(Rule::PlainWaitsLeaveLateMessages)
         };
-        let oldest = self.jobs[at].unread().into_iter().find(|it| it.topic == wait.name).cloned();
+        let oldest =
+            self.jobs[at].unread().into_iter().find(|message| message.topic == wait.name).cloned();
         let Some(message) = oldest.filter(is_in_time) else { return Ok(()) };
         if wait.signal.is_some() || !self.follows_10(Rule::PlainWaitsTakeMessages) {
             return Ok(());
@@ -35,7 +36,9 @@ impl Model {
         self.check_signal_limits(at, 0, &message.value)?;
 
         self.encounter("wait without topics takes a message");
-        self.jobs[at].saved.retain(|it| !matches!(it, Item::Unread(it) if it.rev == message.rev));
+        self.jobs[at]
+            .saved
+            .retain(|item| !matches!(item, Item::Unread(other) if other.rev == message.rev));
         (wait.signal, wait.signalled_at) = (Some(message.value), message.at);
         Ok(())
     }
@@ -43,8 +46,8 @@ impl Model {
     /// The oldest unread signal whose name is one of these topics, as a message.
     pub(super) fn signal_for(&self, at: usize, topics: &[StepName]) -> Option<Message> {
         let waits = self.jobs[at].waits().filter(|_| self.follows_10(Rule::ReceivesTakeSignals));
-        let unread = waits.filter(|it| it.has_unread_signal() && topics.contains(&it.name));
-        let oldest = unread.min_by_key(|it| it.signalled_rev)?;
+        let unread = waits.filter(|wait| wait.has_unread_signal() && topics.contains(&wait.name));
+        let oldest = unread.min_by_key(|wait| wait.signalled_rev)?;
         Some(Message {
             topic: oldest.name.clone(),
             value: oldest.signal.clone()?,
@@ -60,7 +63,7 @@ impl Model {
             let job = &self.jobs[at];
             let has_message = job.waiting_for().is_some_and(|name| {
                 self.takes_messages(job, &job.wait_named(name))
-                    && job.unread().iter().any(|it| it.topic == *name)
+                    && job.unread().iter().any(|message| message.topic == *name)
             });
             if has_message && self.follows_10(Rule::SwitchWakesPlainWaits) {
                 self.encounter("switch wakes a wait without topics");

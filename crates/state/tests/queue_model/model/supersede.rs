@@ -13,8 +13,10 @@ impl Model {
         let most = if self.follows(Rule::SupersedingIsBounded) { 8 } else { usize::MAX };
         let (started, unstarted): (Vec<_>, Vec<_>) =
             self.holders_of_key(new).into_iter().rev().partition(|at| self.has_started(*at));
-        let mut older: Vec<usize> =
-            [started, unstarted].into_iter().flat_map(|it| it.into_iter().take(most)).collect();
+        let mut older: Vec<usize> = [started, unstarted]
+            .into_iter()
+            .flat_map(|values| values.into_iter().take(most))
+            .collect();
         older.sort_unstable();
         let not_before = older.iter().filter_map(|at| self.jobs[*at].not_before).max();
         for at in older.into_iter().filter(|at| Some(*at) != except) {

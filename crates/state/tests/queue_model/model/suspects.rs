@@ -25,7 +25,10 @@ impl Job {
 
     fn is_lost_again(&self) -> bool {
         let (current, earlier) = self.attempts.split_last().unwrap();
-        let previous = earlier.iter().rfind(|it| !it.is_unstarted).and_then(|it| it.end.as_ref());
+        let previous = earlier
+            .iter()
+            .rfind(|attempt| !attempt.is_unstarted)
+            .and_then(|attempt| attempt.end.as_ref());
         let was_lost = previous.is_some_and(|end| {
             [AttemptEnd::Expired, AttemptEnd::WorkerDown].contains(&end.how)
                 || end.how == AttemptEnd::Failed && end.run_at == Some(end.at)
@@ -47,8 +50,9 @@ impl Model {
         if is_crash && job.is_suspect {
             self.encounter("suspect is lost again");
             let error = &mut self.jobs[at].attempts.last_mut().unwrap().end.as_mut().unwrap().error;
-            *error =
-                Some(error.as_ref().map_or(BLAME.into(), |it| format!("{BLAME}; {it}").into()));
+            *error = Some(
+                error.as_ref().map_or(BLAME.into(), |error| format!("{BLAME}; {error}").into()),
+            );
         }
         self.set_suspect(at, is_suspect);
         wait
@@ -67,7 +71,7 @@ impl Model {
     fn retries_in_place(&self, at: usize) -> bool {
         let job = &self.jobs[at];
         let policy = self.policy(&job.new.queue);
-        let is_given_up = policy.dead_letters_to.is_some_and(|it| self.is_private(&it))
+        let is_given_up = policy.dead_letters_to.is_some_and(|queue| self.is_private(&queue))
             && policy.dead_letters_after.is_some_and(|most| job.used >= most);
         job.used < self.attempts_of(job)
             && !job.is_unsaved

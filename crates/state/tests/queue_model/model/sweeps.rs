@@ -49,10 +49,10 @@ impl Model {
 
     pub(super) fn evict_rows(&mut self, id: SetId) -> CommandReply {
         let set = self.sets.iter_mut().find(|set| set.id == id && set.sweep.is_none());
-        let Some(set) = set else { return CommandReply::RoomMade(0) };
+        let Some(set) = set else { return CommandReply::Evicted(0) };
         set.sweep = Some((Sweep::Evict, 0));
         self.rev += 1;
-        CommandReply::RoomMade(1)
+        CommandReply::Evicted(1)
     }
 
     /// One step of the oldest parent's newest set with a sweep that cancels jobs, or with any sweep.

@@ -135,7 +135,7 @@ impl Model {
         pause: &PauseShare,
     ) -> Result<CommandReply, Rejection> {
         in_range("pause_queue_ms", Patch::Set(pause.ms), 1, DAY_MS)?;
-        let at = self.held_now(&pause.holding)?;
+        let at = self.held_now(&pause.lease)?;
 
         let name = self.jobs[at].new.queue.clone();
         self.encounter("queue paused by a worker");
@@ -154,7 +154,7 @@ impl Model {
 
         self.encounter("queue paused for a time");
         self.extend_pause(name, ms);
-        Ok(CommandReply::QueueSet { once: CallEffect::First, is_new: false })
+        Ok(CommandReply::QueueSet { effect: CallEffect::First, is_new: false })
     }
 
     /// Of two pauses, the later end holds.

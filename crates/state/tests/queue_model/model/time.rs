@@ -88,7 +88,7 @@ impl Model {
 
     pub(super) fn take_over(&mut self, term: u64, lost_ms: i64) -> CommandReply {
         if term <= self.term {
-            return CommandReply::TakenOver(CallEffect::Duplicate);
+            return CommandReply::TermBegun(CallEffect::Duplicate);
         }
         self.term = term;
         let owed = i128::from(self.owed) + i128::from(lost_ms);
@@ -102,7 +102,7 @@ impl Model {
         }
         self.made_up += owed.saturating_sub(2_000);
         self.owed = owed.min(2_000);
-        CommandReply::TakenOver(CallEffect::First)
+        CommandReply::TermBegun(CallEffect::First)
     }
 
     /// By the clock of promises.
@@ -187,8 +187,8 @@ impl Model {
         true
     }
 
-    pub(super) fn lose(&mut self, at: usize, how: AttemptEnd) {
-        self.end_attempt(at, how, None);
+    pub(super) fn lose(&mut self, at: usize, attempt_end: AttemptEnd) {
+        self.end_attempt(at, attempt_end, None);
         if self.is_free_attempt(at) {
             self.set_suspect(at, false);
             return self.resume(at);
@@ -377,7 +377,7 @@ impl Wake {
 impl Job {
     /// The payload as the state has it.
     pub(super) fn payload(&self) -> Payload {
-        let Some((rev, bytes)) = self.payload_rev.zip(self.new.payload.bytes.here()) else {
+        let Some((rev, bytes)) = self.payload_rev.zip(self.new.payload.bytes.inline_bytes()) else {
             return self.new.payload.clone();
         };
         let len = u32::try_from(bytes.len()).unwrap();

@@ -46,7 +46,7 @@ impl Model {
         let permission = self.tokens.remove(at).permission;
         let claims = [Scope::Claim, Scope::Work, Scope::Admin]
             .iter()
-            .any(|it| permission.scopes.contains(it));
+            .any(|scope| permission.scopes.contains(scope));
         if !claims || !permission.queues.is_empty() || self.ignores(Rule::GossipKeyChanges) {
             return;
         }
@@ -80,7 +80,11 @@ impl Model {
         true
     }
 
-    pub(super) fn note_token_use(&mut self, secret: &SecretHash, is_exposed: bool) -> CommandReply {
+    pub(super) fn record_token_use(
+        &mut self,
+        secret: &SecretHash,
+        is_exposed: bool,
+    ) -> CommandReply {
         if let Some(token) = self.tokens.iter_mut().find(|token| token.secret == *secret) {
             token.last_used_at = Some(WallMs(self.wall));
             token.is_exposed |= is_exposed;

@@ -34,14 +34,14 @@ fn has_key_of(job: &NewJob, add: &NewJob) -> bool {
     has_same_tag(job, add) && job.depends_on.is_empty()
 }
 
-fn reply(job: &NewJob, state: JobState, once: CallEffect) -> AddedJob {
+fn reply(job: &NewJob, state: JobState, effect: CallEffect) -> AddedJob {
     AddedJob {
         id: job.id.clone(),
         queue: job.queue.clone(),
         work_type: job.work_type.clone(),
         priority: job.priority,
         state,
-        once,
+        effect,
     }
 }
 
@@ -162,23 +162,23 @@ impl Model {
 
     pub(super) fn add_or_merge(
         &mut self,
-        asked: &NewJob,
+        requested: &NewJob,
         held_to: &Conditions,
         mode: Option<OnDuplicate>,
         private: &BTreeSet<QueueName>,
     ) -> AddedJob {
-        let into = mode.and_then(|mode| self.job_to_merge_into(asked, mode));
+        let into = mode.and_then(|mode| self.job_to_merge_into(requested, mode));
         match (mode, into) {
-            (Some(mode), Some(at)) => self.note_merge(asked, mode, at),
-            (Some(mode), None) => self.note_no_merge(asked, mode),
+            (Some(mode), Some(at)) => self.record_merge(requested, mode, at),
+            (Some(mode), None) => self.record_no_merge(requested, mode),
             (None, _) => self.encounter_if(
-                !self.holders_of_key(asked).is_empty(),
+                !self.holders_of_key(requested).is_empty(),
                 "job with only the tag is added",
             ),
         }
         let replaces = mode == Some(OnDuplicate::Replace);
-        let not_before = if replaces { self.supersede(asked, into) } else { None };
-        let mut new = asked.clone();
+        let not_before = if replaces { self.supersede(requested, into) } else { None };
+        let mut new = requested.clone();
         if let Some(end) = not_before.filter(|end| *end > self.end_of(new.delay)) {
             self.encounter("replace keeps a protected delay");
             new.delay = Delay::For(end - self.promised());
@@ -186,7 +186,7 @@ impl Model {
         let Some(at) = into else {
             self.remove_outdated(&new.id);
             let at = self.add_one(&new, held_to, private);
-            (self.jobs[at].asked.delay, self.jobs[at].not_before) = (asked.delay, not_before);
+            (self.jobs[at].asked.delay, self.jobs[at].not_before) = (requested.delay, not_before);
             return reply(&new, self.jobs[at].phase, CallEffect::First);
         };
         if replaces {
@@ -202,14 +202,14 @@ impl Model {
             self.extend_age(at);
         }
         self.keep_later_deadline(at, &new);
-        let answer = reply(&self.jobs[at].new, self.jobs[at].state_seen(), CallEffect::Duplicate);
+        let reply = reply(&self.jobs[at].new, self.jobs[at].state_seen(), CallEffect::Duplicate);
         self.merged.push(Merged {
-            new: self.content(asked),
+            new: self.content(requested),
             held_to: held_to.clone(),
-            answer: answer.clone(),
-            until: self.clock + self.limits.memory_ms,
+            answer: reply.clone(),
+            until: self.clock + self.limits.operation_retention_ms,
         });
-        answer
+        reply
     }
 
     pub(super) fn one_merged_add_gone(&mut self) -> bool {
@@ -224,7 +224,7 @@ impl Model {
         true
     }
 
-    fn note_merge(&mut self, new: &NewJob, mode: OnDuplicate, at: usize) {
+    fn record_merge(&mut self, new: &NewJob, mode: OnDuplicate, at: usize) {
         let (job, holders) = (&self.jobs[at], self.holders_of_key(new));
         let what = match mode {
             OnDuplicate::Skip if job.used > 0 => "skip merged into a started job",
@@ -246,11 +246,11 @@ impl Model {
                 "merged into a job whose attempts don't count",
             ),
             (self.room(&new.queue, 1, 0).is_err(), "merged in a full queue"),
-            (self.reach.is_some(), "merged with a token for some queues"),
+            (self.restriction.is_some(), "merged with a token for some queues"),
         ]);
     }
 
-    fn note_no_merge(&mut self, new: &NewJob, mode: OnDuplicate) {
+    fn record_no_merge(&mut self, new: &NewJob, mode: OnDuplicate) {
         let holders = self.holders_of_key(new);
         if !holders.is_empty() {
             let (follows, waits) =
@@ -280,13 +280,13 @@ impl Model {
     }
 
     /// A job has been put back or moved.
-    pub(super) fn note_key_met_by(&mut self, at: usize, what: &'static str) {
+    pub(super) fn record_key_met_by(&mut self, at: usize, what: &'static str) {
         let holders = self.holders_of_key(&self.jobs[at].new);
         self.encounter_if(holders.len() > 1 && holders.contains(&at), what);
     }
 
     /// A job has been completed with these follow-up jobs.
-    pub(super) fn note_keys_of_then(&mut self, at: usize, then: &[NewJob], modes: &Modes) {
+    pub(super) fn record_keys_of_then(&mut self, at: usize, then: &[NewJob], modes: &Modes) {
         let has_its_key = |index: usize| {
             mode_at(modes, index) == Some(OnDuplicate::Skip)
                 && has_key_of(&self.jobs[at].new, &then[index])
@@ -298,6 +298,8 @@ impl Model {
 
 /// Whether a job of a list was merged into an earlier job of that list.
 pub(super) fn has_key_twice(jobs: &[NewJob], added: &[AddedJob]) -> bool {
-    let is_new = |id: &JobId| added.iter().any(|it| it.id == *id && it.once == CallEffect::First);
+    let is_new = |id: &JobId| {
+        added.iter().any(|added_job| added_job.id == *id && added_job.effect == CallEffect::First)
+    };
     jobs.iter().zip(added).any(|(job, reply)| job.id != reply.id && is_new(&reply.id))
 }

@@ -51,7 +51,7 @@ impl Model {
 
     pub(super) fn is_taken_from(&self, job: &Job, id: &JobId) -> bool {
         !self.ignores(Rule::DependenciesApart)
-            && self.jobs.iter().filter(|it| it.new.id == *id).any(|other| {
+            && self.jobs.iter().filter(|job| job.new.id == *id).any(|other| {
                 let is_later = other.number > job.number && other.added_at != job.added_at;
                 is_later && other.new.queue != job.new.queue && (other.is_local || job.is_local)
             })
@@ -80,8 +80,8 @@ impl Model {
     fn is_retrying(&self, job: &Job) -> bool {
         let JobView { state, attempts, attempts_used, .. } = self.view(job);
         let end = attempts.last().and_then(|attempt| attempt.end).filter(|_| attempts_used > 0);
-        let has_step =
-            job.errors().any(|it| !it.failure.is_final) && self.follows(Rule::FilterByStepRetry);
+        let has_step = job.errors().any(|item| !item.failure.is_final)
+            && self.follows(Rule::FilterByStepRetry);
         matches!(state, JobState::Scheduled | JobState::Pending)
             && (has_step
                 || matches!(
@@ -211,7 +211,7 @@ impl Model {
                 // In version 6, a period lasts until an entry applies its end.
                 let stored = self.periods.get(key).cloned();
                 let period = if self.version < 7 { stored } else { self.current_period(key) };
-                let left = period.map(|it| it.starts_left()).or(limits.rate);
+                let left = period.map(|period| period.starts_left()).or(limits.rate);
                 fits &= limits.max_leased.is_none_or(|most| self.leases_of(key) + before < most)
                     && left.is_none_or(|left| before < u64::from(left));
             }
@@ -256,10 +256,13 @@ impl Model {
             let is_named = |id: &WorkerId| self.has_name(id, &name, Rule::WorkersAsOne);
             let named = || self.workers.iter().filter(|worker| is_named(&worker.id));
             let is_stopped = named().all(|worker| worker.is_stopped);
-            let shown =
-                named().filter(|it| is_stopped || !it.is_stopped || self.ignores(Rule::StopsApart));
-            let announced = named().filter(|it| it.concurrency.is_some()).min_by_key(|it| &it.id);
-            let last: &Worker = shown.max_by_key(|worker| (worker.seen, &worker.id))?;
+            let displayed = named().filter(|worker| {
+                is_stopped || !worker.is_stopped || self.ignores(Rule::StopsApart)
+            });
+            let announced = named()
+                .filter(|worker| worker.concurrency.is_some())
+                .min_by_key(|worker| &worker.id);
+            let last: &Worker = displayed.max_by_key(|worker| (worker.seen, &worker.id))?;
             Some(WorkerView {
                 id: name.clone(),
                 labels: last.labels.clone(),
@@ -272,7 +275,8 @@ impl Model {
                 is_stopped: last.is_stopped,
             })
         };
-        let names: BTreeSet<WorkerId> = self.workers.iter().map(|it| it.id.plain()).collect();
+        let names: BTreeSet<WorkerId> =
+            self.workers.iter().map(|worker| worker.id.plain()).collect();
         names.into_iter().filter_map(view).collect()
     }
 
@@ -289,7 +293,10 @@ impl Model {
                 && work_type.as_ref().is_none_or(|work_type| job.new.work_type == *work_type)
                 && tags.iter().all(|(key, value)| job.new.tags.get(key) == Some(value))
                 && (text.is_none()
-                    || has(str::from_utf8(job.new.payload.bytes.here().unwrap()).unwrap(), text))
+                    || has(
+                        str::from_utf8(job.new.payload.bytes.inline_bytes().unwrap()).unwrap(),
+                        text,
+                    ))
                 && (error.is_none()
                     || self.view(job).error.is_some_and(|of_job| has(&of_job, error)))
                 && worker.as_ref().is_none_or(|worker| {

@@ -57,12 +57,14 @@ impl WaitItem {
 
 impl Job {
     pub(super) fn waits(&self) -> impl Iterator<Item = &WaitItem> {
-        self.saved.iter().filter_map(|item| if let Item::Wait(it) = item { Some(it) } else { None })
+        self.saved
+            .iter()
+            .filter_map(|item| if let Item::Wait(wait) = item { Some(wait) } else { None })
     }
 
     /// A copy of the wait with this name, or a new wait.
     pub(super) fn wait_named(&self, name: &StepName) -> WaitItem {
-        self.waits().find(|it| it.name == *name).cloned().unwrap_or_else(|| WaitItem {
+        self.waits().find(|wait| wait.name == *name).cloned().unwrap_or_else(|| WaitItem {
             name: name.clone(),
             signal: None,
             signalled_at: WallMs(0),
@@ -107,18 +109,18 @@ impl Model {
         call: &Wait,
         workflow: Option<&WorkflowWait>,
     ) -> Result<CommandReply, Rejection> {
-        let Wait { holding, name, timeout_ms, is_sleep, keeps_lease } = call;
-        let repeated = |status| Ok(CommandReply::Waited { once: CallEffect::Duplicate, status });
-        if let Some(at) = self.known_or_moved(&holding.job).and(self.position_of(&holding.job))
-            && self.jobs[at].wait_named(name).released == Some(holding.token)
+        let Wait { lease, name, timeout_ms, is_sleep, keeps_lease } = call;
+        let repeated = |status| Ok(CommandReply::Waited { effect: CallEffect::Duplicate, status });
+        if let Some(at) = self.known_or_moved(&lease.job).and(self.position_of(&lease.job))
+            && self.jobs[at].wait_named(name).released == Some(lease.token)
             && !keeps_lease
             && self.follows(Rule::WaitsRepeat)
         {
             return repeated(WaitStatus::Waiting);
         }
-        let at = self.held_now(holding)?;
+        let at = self.held_now(lease)?;
         let (mut wait, now) = (self.jobs[at].wait_named(name), self.promised());
-        let receive = workflow.filter(|it| !it.topics.is_empty());
+        let receive = workflow.filter(|wait| !wait.topics.is_empty());
         let set = self.check_wait_for_set(at, name, receive.is_some())?;
         if wait.is_read || self.is_read_only(at) {
             let status = self.status_of(&wait);
@@ -140,7 +142,7 @@ impl Model {
         if let Some(call) = receive {
             self.receive(at, &mut wait, call)?;
         } else {
-            self.check_own_limits(at, |it| it.is_wait(name), 1, "")?;
+            self.check_own_limits(at, |item| item.is_wait(name), 1, "")?;
             if set.is_none() && !is_sleep {
                 self.take_by_name(at, &mut wait)?;
             }
@@ -150,7 +152,7 @@ impl Model {
             let set = &self.sets[*set];
             let may_run = set.counts().unfinished > 0
                 || set.is_cancelling()
-                || self.has_cancelled_run(&holding.job);
+                || self.has_cancelled_run(&lease.job);
             status != WaitStatus::Waiting
                 && may_run
                 && self.follows_10(Rule::ParentsAwaitCancelledRuns)
@@ -164,7 +166,7 @@ impl Model {
         }
         let releases = status == WaitStatus::Waiting && !keeps_lease;
         wait.is_read = status != WaitStatus::Waiting;
-        wait.released = releases.then_some(holding.token).or(wait.released);
+        wait.released = releases.then_some(lease.token).or(wait.released);
         let is_outcome = wait.is_read && workflow.is_some();
         self.jobs[at].is_last_item_newest = false;
         self.store_wait(
@@ -183,11 +185,11 @@ impl Model {
         if releases {
             self.jobs[at].attempts.last_mut().unwrap().ended_by_wait = Some(name.clone());
             let early = workflow
-                .and_then(|it| it.wake_in_ms)
+                .and_then(|wait| wait.wake_in_ms)
                 .filter(|ms| now + ms < deadline && self.follows_8(Rule::WaitsWakeForSteps));
             self.encounter_if(early.is_some(), "wait wakes early for a step");
             let delay_ms = early.map_or(deadline - now, |ms| ms.max(1));
-            self.release(&Release { holding: holding.clone(), delay_ms }, None, false)?;
+            self.release(&Release { lease: lease.clone(), delay_ms }, None, false)?;
             self.jobs[at].waiting = stopping.is_none().then(|| name.clone());
             if self.follows_10(Rule::WaitsEndStops) {
                 self.end_stop(at, "stop ends with a wait");
@@ -198,7 +200,7 @@ impl Model {
         } else {
             self.rev += 1;
         }
-        Ok(CommandReply::Waited { once: CallEffect::First, status })
+        Ok(CommandReply::Waited { effect: CallEffect::First, status })
     }
 
     pub(super) fn signal(
@@ -218,7 +220,7 @@ impl Model {
             return Ok(CommandReply::Signalled(CallEffect::Duplicate));
         }
         if let Some(at) = self.known_or_moved(id).and(self.position_of(id))
-            && self.jobs[at].wait_named(name).key.is_some_and(|it| it == key || it == text)
+            && self.jobs[at].wait_named(name).key.is_some_and(|other| other == key || other == text)
         {
             self.encounter_if(
                 self.jobs[at].wait_named(name).signal.as_ref() != Some(value),
@@ -255,7 +257,7 @@ impl Model {
         }
         self.check_signal_limits(at, usize::from(wait.deadline.is_none()), value)?;
         let wakes = job.waiting_for() == Some(name) && self.follows(Rule::SignalsWake);
-        let has_unread = job.waits().any(|it| it.is_signalled() && !it.is_read);
+        let has_unread = job.waits().any(|wait| wait.is_signalled() && !wait.is_read);
         if self.is_short
             && has_unread
             && wait.deadline.is_none()
@@ -303,7 +305,7 @@ impl Model {
             name: &wait.name,
             status: self.status_of(wait),
             value: wait.signal.as_deref(),
-            topic: wait.message().map(|it| &it.topic),
+            topic: wait.message().map(|message| &message.topic),
             topics: wait.topics(),
             until: self.timeout_of(wait).filter(|_| self.status_of(wait) == WaitStatus::Waiting),
             is_sleep: wait.is_sleep,

@@ -72,29 +72,34 @@ impl Model {
     /// The drain of a name also holds for namesakes that come later, as long as the name's own record stays.
     pub(super) fn is_draining(&self, id: &WorkerId) -> bool {
         let mut drained = self.workers.iter().filter(|worker| worker.draining);
-        drained.any(|it| it.id == *id || it.id == id.plain() && !self.ignores(Rule::DrainLasts))
+        drained.any(|worker| {
+            worker.id == *id || worker.id == id.plain() && !self.ignores(Rule::DrainLasts)
+        })
     }
 
     /// A job is about to be granted, although the claim would have failed for a namesake.
-    pub(super) fn note_namesakes_of(&mut self, claim: &Claim, capacity: &Capacity, at: usize) {
+    pub(super) fn record_namesakes_of(&mut self, claim: &Claim, capacity: &Capacity, at: usize) {
         let is_namesake =
             |id: &WorkerId| *id != claim.worker && id.as_str() == claim.worker.as_str();
         let namesakes = || self.workers.iter().filter(|worker| is_namesake(&worker.id));
         if namesakes().next().is_none() {
             return;
         }
-        let is_over = claim.session.is_some() && namesakes().any(|it| it.over >= claim.session);
+        let is_over =
+            claim.session.is_some() && namesakes().any(|worker| worker.over >= claim.session);
         let needs = &self.jobs[at].held_to.needs;
         let is_full = needs.values().any(|need| matches!(need, Need::Amount(_)))
-            && namesakes().any(|it| !self.has_room(Some(&it.id), capacity, needs));
-        let mut asked = self.jobs.iter().flat_map(|job| &job.attempts).map(|it| &it.claim);
-        let is_used = asked.any(|it| it.request_id == claim.request_id && is_namesake(&it.worker));
+            && namesakes().any(|worker| !self.has_room(Some(&worker.id), capacity, needs));
+        let mut requests =
+            self.jobs.iter().flat_map(|job| &job.attempts).map(|attempt| &attempt.claim);
+        let is_used = requests
+            .any(|other| other.request_id == claim.request_id && is_namesake(&other.worker));
         self.encounter_if(is_over, "granted in a session that is over for a namesake");
         self.encounter_if(is_full, "granted while a namesake has no room");
         self.encounter_if(is_used, "granted under a namesake's request id");
     }
 
-    pub(super) fn note_grants_to(&mut self, claim: &Claim) {
+    pub(super) fn record_grants_to(&mut self, claim: &Claim) {
         let (clock, wall, has_room) = (self.clock, self.wall, self.can_add_workers());
         let returns = self.follows(Rule::GrantsEndStops);
         if let Some(worker) = self.worker_mut(&claim.worker) {
@@ -110,10 +115,10 @@ impl Model {
         } else {
             self.encounter("granted without a record");
         }
-        self.note_session_of(claim);
+        self.record_session_of(claim);
     }
 
-    pub(super) fn note_heartbeat_of(&mut self, id: &WorkerId) {
+    pub(super) fn record_heartbeat_of(&mut self, id: &WorkerId) {
         let (clock, wall) = (self.clock, self.wall);
         if let Some(worker) = self.worker_mut(id)
             && clock >= worker.seen + 10_000
@@ -150,7 +155,7 @@ impl Model {
 
     /// (when, who)
     pub(super) fn next_worker_gone(&self) -> Option<(u64, WorkerId)> {
-        let keeps = self.limits.worker_ms.max(1);
+        let keeps = self.limits.worker_retention_ms.max(1);
         let workers = self.workers.iter().map(|worker| (worker.seen + keeps, worker.id.clone()));
         workers.min()
     }

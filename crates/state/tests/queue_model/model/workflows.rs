@@ -89,22 +89,27 @@ impl ErrorItem {
 
 impl Job {
     pub(super) fn errors(&self) -> impl Iterator<Item = &ErrorItem> {
-        self.error_items().filter(|it| it.failure.attempt > 0)
+        self.error_items().filter(|item| item.failure.attempt > 0)
     }
 
     /// The steps that have started, and have neither a value nor an error.
     pub(crate) fn started(&self) -> Vec<&StepName> {
-        self.error_items().filter(|it| it.failure.attempt == 0).map(|it| &it.failure.name).collect()
+        self.error_items()
+            .filter(|item| item.failure.attempt == 0)
+            .map(|item| &item.failure.name)
+            .collect()
     }
 
     pub(super) fn error_items(&self) -> impl Iterator<Item = &ErrorItem> {
-        self.saved.iter().filter_map(|it| if let Item::Error(it) = it { Some(it) } else { None })
+        self.saved.iter().filter_map(|item| {
+            if let Item::Error(error_item) = item { Some(error_item) } else { None }
+        })
     }
 
     fn errors_mut(&mut self) -> impl Iterator<Item = &mut ErrorItem> {
-        self.saved
-            .iter_mut()
-            .filter_map(|it| if let Item::Error(it) = it { Some(it) } else { None })
+        self.saved.iter_mut().filter_map(|item| {
+            if let Item::Error(error_item) = item { Some(error_item) } else { None }
+        })
     }
 
     pub(super) fn last_token(&self) -> Option<u64> {
@@ -112,15 +117,17 @@ impl Job {
     }
 
     pub(crate) fn restarts(&self) -> u64 {
-        self.saved.iter().filter(|it| matches!(it, Item::Restart)).count() as u64
+        self.saved.iter().filter(|item| matches!(item, Item::Restart)).count() as u64
     }
 
     /// The outcomes in the order in which a replay delivers them.
     pub(crate) fn order(&self) -> Vec<(OutcomeKind, &StepName)> {
         let outcomes = self.saved.iter().filter_map(|item| match item {
             Item::Value((SaveTarget::Step(name), ..)) => Some((OutcomeKind::Step, name)),
-            Item::Error(it) if it.failure.is_final => Some((OutcomeKind::Step, &it.failure.name)),
-            Item::Wait(it) if it.is_read => Some((OutcomeKind::Wait, &it.name)),
+            Item::Error(item) if item.failure.is_final => {
+                Some((OutcomeKind::Step, &item.failure.name))
+            }
+            Item::Wait(wait) if wait.is_read => Some((OutcomeKind::Wait, &wait.name)),
             _ => None,
         });
         outcomes.filter(|_| self.phase != JobState::Completed).collect()
@@ -141,10 +148,12 @@ impl Model {
     }
 
     pub(crate) fn error_views(&self, job: &Job) -> Vec<ShownError> {
-        let views = job.errors().map(|it| {
-            let failure =
-                StepFailure { retry_in_ms: it.retry_in_ms(self.promised()), ..it.failure.clone() };
-            (failure, it.message.clone(), it.at, it.reruns(job.last_token()))
+        let views = job.errors().map(|item| {
+            let failure = StepFailure {
+                retry_in_ms: item.retry_in_ms(self.promised()),
+                ..item.failure.clone()
+            };
+            (failure, item.message.clone(), item.at, item.reruns(job.last_token()))
         });
         views.collect()
     }
@@ -162,22 +171,23 @@ impl Model {
 
     pub(super) fn save_error(
         &mut self,
-        holding: &LeaseRef,
+        lease: &LeaseRef,
         failure: &StepFailure,
         message: &Arc<str>,
     ) -> Result<CommandReply, Rejection> {
-        let at = self.held_now(holding)?;
+        let at = self.held_now(lease)?;
         let (job, now) = (&self.jobs[at], self.promised());
-        let repeated =
-            |retry_in_ms| Ok(CommandReply::ErrorSaved { once: CallEffect::Duplicate, retry_in_ms });
+        let repeated = |retry_in_ms| {
+            Ok(CommandReply::ErrorSaved { effect: CallEffect::Duplicate, retry_in_ms })
+        };
         let step = SaveTarget::Step(failure.name.clone());
-        if job.saved_values().iter().any(|it| it.0 == step)
+        if job.saved_values().iter().any(|entry| entry.0 == step)
             && self.follows_8(Rule::ValuesOutlastErrors)
         {
             return repeated(None);
         }
-        let known = job.errors().find(|it| it.failure.name == failure.name);
-        let drops_retry = known.is_some_and(|it| it.failure.attempt == failure.attempt)
+        let known = job.errors().find(|item| item.failure.name == failure.name);
+        let drops_retry = known.is_some_and(|item| item.failure.attempt == failure.attempt)
             && failure.is_final
             && self.follows_8(Rule::RetriesCanBeDropped);
         if let Some(known) = known {
@@ -191,7 +201,7 @@ impl Model {
         if self.is_read_only(at) {
             return self.refuse(at, SavedRefusal::ReadOnly);
         }
-        self.check_own_limits(at, |it| it.is_error_of(&failure.name), 1, message)?;
+        self.check_own_limits(at, |item| item.is_error_of(&failure.name), 1, message)?;
         let attempt =
             if self.follows_8(Rule::StepsHaveOwnBackoff) { failure.attempt } else { job.used };
         let delay_ms =
@@ -207,14 +217,14 @@ impl Model {
         };
         let retry_in_ms = error.retry_in_ms(now);
         self.encounter_if(drops_retry, "step's retry dropped");
-        self.start(holding)?;
+        self.start(lease)?;
         self.rev += 1;
-        self.jobs[at].saved.retain(|it| !it.is_error_of(&failure.name));
+        self.jobs[at].saved.retain(|item| !item.is_error_of(&failure.name));
         self.keep(at, Item::Error(error));
         if failure.is_final || self.ignores(Rule::OnlyFinalErrorsAreProgress) {
             self.count_outcome(at);
         }
-        Ok(CommandReply::ErrorSaved { once: CallEffect::First, retry_in_ms })
+        Ok(CommandReply::ErrorSaved { effect: CallEffect::First, retry_in_ms })
     }
 
     /// A workflow has a new outcome, so its attempts and its age count from here.
@@ -236,7 +246,7 @@ impl Model {
         let held_ms = self.wall.saturating_sub(job.attempts.last().unwrap().claimed_at);
         let claimed = self.promised().saturating_sub(held_ms);
         let from = if self.ignores(Rule::SnoozesAge) { 0 } else { claimed };
-        if job.errors().any(|it| it.backoff_until > Some(from)) {
+        if job.errors().any(|item| item.backoff_until > Some(from)) {
             self.extend_age_since_8(at, Rule::AgeAfterStepBackoff, "age from a step's backoff");
         } else if delay_ms == 0 && job.attempts.last().unwrap().new_values > 0 {
             self.extend_age_since_8(at, Rule::AgeAfterDrain, "age from a drain");
@@ -245,21 +255,22 @@ impl Model {
 
     pub(super) fn end_step_backoffs(&mut self, at: usize) {
         if self.follows_8(Rule::DelaysEndStepBackoffs) {
-            let last = self.jobs[at].errors_mut().filter_map(|it| it.backoff_until.take()).max();
+            let last =
+                self.jobs[at].errors_mut().filter_map(|item| item.backoff_until.take()).max();
             self.encounter_if(last > Some(self.promised()), "delay ends a step's backoff");
         }
     }
 
     pub(super) fn mark_attempt(
         &mut self,
-        holding: &LeaseRef,
+        lease: &LeaseRef,
         mark: &AttemptMark,
     ) -> Result<CommandReply, Rejection> {
-        let at = self.held_now(holding)?;
+        let at = self.held_now(lease)?;
         if self.is_read_only(at) {
             return self.refuse(at, SavedRefusal::ReadOnly);
         }
-        let reply = self.start(holding);
+        let reply = self.start(lease);
         self.rev += 1;
         match mark {
             AttemptMark::Unsaved(false) if self.ignores(Rule::FlushesClearUnsaved) => {}
@@ -269,9 +280,9 @@ impl Model {
                 let lists_all = self.ignores(Rule::HandledErrorsStay);
                 for error in self.jobs[at].errors_mut() {
                     let is_listed = lists_all || names.contains(&error.failure.name);
-                    error.list(is_listed.then_some(holding.token.0), self.version);
+                    error.list(is_listed.then_some(lease.token.0), self.version);
                 }
-                self.list_sets(at, holding.token.0, names);
+                self.list_sets(at, lease.token.0, names);
             }
         }
         reply
@@ -289,8 +300,10 @@ impl Model {
         if job.is_unsaved && job.phase != JobState::Completed {
             return self.refuse(at, SavedRefusal::UnsavedOutcomes);
         }
-        let is_step = |name: &StepName| job.errors().any(|it| it.failure.name == *name);
-        if let Some(name) = names.iter().find(|it| !is_step(it) && !self.has_failed_set(job, it)) {
+        let is_step = |name: &StepName| job.errors().any(|item| item.failure.name == *name);
+        if let Some(name) =
+            names.iter().find(|name| !is_step(name) && !self.has_failed_set(job, name))
+        {
             let reason = format!(
                 "must name a failed step, or a call or gather with unsuccessful children, but {name} is neither; `queue get` lists them"
             );
@@ -308,10 +321,10 @@ impl Model {
         self.list_sets(at, last.unwrap(), sets);
         let job = &self.jobs[at];
         let index_of = |name: &StepName| {
-            let is_step = job.errors().any(|it| it.failure.name == *name);
+            let is_step = job.errors().any(|item| item.failure.name == *name);
             job.saved
                 .iter()
-                .position(|it| if is_step { it.is_error_of(name) } else { it.is_wait(name) })
+                .position(|item| if is_step { item.is_error_of(name) } else { item.is_wait(name) })
         };
         if let Some(first) = names.iter().filter_map(index_of).min() {
             self.jobs[at].make_optional_after(first);
@@ -320,21 +333,21 @@ impl Model {
             return self.retry_job(id, dependencies);
         }
         self.move_back(id, None)?;
-        Ok(CommandReply::Retried { once: CallEffect::First, jobs: vec![id.clone()] })
+        Ok(CommandReply::Retried { effect: CallEffect::First, jobs: vec![id.clone()] })
     }
 
     /// Counts what a retry or a move to a dead-letter queue is about to do with the job's errors.
-    pub(super) fn note_errors_at_retry(&mut self, at: usize) {
+    pub(super) fn record_errors_at_retry(&mut self, at: usize) {
         let (job, last) = (&self.jobs[at], self.jobs[at].last_token());
         let cases = [
-            (job.errors().any(|it| !it.failure.is_final), "step's attempts forgotten"),
+            (job.errors().any(|item| !item.failure.is_final), "step's attempts forgotten"),
             (
-                job.errors().any(|it| it.failure.is_final && it.reruns(last)),
+                job.errors().any(|item| item.failure.is_final && item.reruns(last)),
                 "listed error forgotten",
             ),
-            (job.errors().any(|it| !it.reruns(last)), "handled error stays"),
+            (job.errors().any(|item| !item.reruns(last)), "handled error stays"),
             (
-                job.errors().any(|it| it.listed_by.is_some() && !it.reruns(last)),
+                job.errors().any(|item| item.listed_by.is_some() && !item.reruns(last)),
                 "error that an earlier attempt listed stays",
             ),
         ];
@@ -342,9 +355,9 @@ impl Model {
     }
 
     pub(super) fn restart(&mut self, restart: &Restart) -> Result<CommandReply, Rejection> {
-        let Restart { holding, value } = restart;
+        let Restart { lease, value } = restart;
         let verb = if self.follows_8(Rule::RestartsRepeat) { Verb::Release } else { Verb::Other };
-        let at = match self.held(holding, verb) {
+        let at = match self.held(lease, verb) {
             Ok(at) => at,
             Err(otherwise) => return otherwise,
         };
@@ -388,7 +401,7 @@ impl Model {
         self.encounter_if(self.jobs[at].is_unsaved, "restart with unsaved outcomes");
         self.jobs[at].is_unsaved &= self.ignores(Rule::RestartsClearUnsaved);
         self.count_outcome(at);
-        let release = Release { holding: holding.clone(), delay_ms: 0 };
+        let release = Release { lease: lease.clone(), delay_ms: 0 };
         self.release(&release, Some("the job restarted".into()), false)
     }
 }

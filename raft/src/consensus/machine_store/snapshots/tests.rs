@@ -96,7 +96,7 @@ impl StateMachine for FilesOnlyMachine {
         out.write_all(b"files")
     }
 
-    fn shed(&self) -> io::Result<()> {
+    fn delete_files(&self) -> io::Result<()> {
         self.0.is_shed.store(true, SeqCst);
         self.0.free_bytes.fetch_add(FILE_BYTES, SeqCst);
         Ok(())
@@ -110,7 +110,7 @@ impl StateMachine for FilesOnlyMachine {
         }
     }
 
-    fn stand_in(&self) -> Self {
+    fn placeholder(&self) -> Self {
         Self(Arc::clone(&self.0))
     }
 
@@ -174,7 +174,7 @@ async fn files_are_only_given_up_if_that_is_still_right_after_the_wait() {
         let (store, disk) = on_a_full_disk();
         assert!(!takes(&store, || true).await);
         sleep(RECLAIM_PERIOD).await;
-        let (turn, is_ahead) = (store.snapshots.turn.lock().await, AtomicBool::new(true));
+        let (turn, is_ahead) = (store.snapshots.lock.lock().await, AtomicBool::new(true));
         let mut offer = pin!(takes(&store, || is_ahead.load(SeqCst)));
         assert_eq!(offer.as_mut().now_or_never(), None);
         disk.free_bytes.store(freed_bytes, SeqCst);
@@ -210,7 +210,7 @@ async fn a_hung_snapshot_delays_a_stall_but_does_not_hide_it() {
     let before = store.apply_progress(5);
     assert!(store.write_snapshot().await.unwrap());
 
-    let turn = store.snapshots.turn.lock().await;
+    let turn = store.snapshots.lock.lock().await;
     let hung = store.apply_progress(5);
     assert_ne!(hung.done, before.done, "the snapshot gets its own time");
     assert_eq!(hung.waiting_bytes, Some(208 << 20));

@@ -108,10 +108,11 @@ fn advice_works(words: &str, text: &str, rows: &[Value], refusals: u32) -> bool 
     match payloads(words, text) {
         Ok(jobs) => jobs == rows,
         Err(error) => {
-            let flags = error.split('`').filter(|it| it.starts_with("--") && !it.contains("lines"));
+            let flags =
+                error.split('`').filter(|part| part.starts_with("--") && !part.contains("lines"));
             let is_new = |flag: &&str| flag.starts_with("--skip") || !words.contains(&flag[..6]);
             let mut repeats =
-                flags.filter(is_new).map(|it| format!("{words} {}", it.replace('\'', "")));
+                flags.filter(is_new).map(|flags| format!("{words} {}", flags.replace('\'', "")));
             refusals > 0 && repeats.any(|words| advice_works(&words, text, rows, refusals - 1))
         }
     }

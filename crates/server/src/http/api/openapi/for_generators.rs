@@ -17,8 +17,8 @@ fn rewrite_within(value: &mut Value, named: &Value) {
         merge_choices(schema, named);
     }
     match value {
-        Value::Object(fields) => fields.values_mut().for_each(|it| rewrite_within(it, named)),
-        Value::Array(items) => items.iter_mut().for_each(|it| rewrite_within(it, named)),
+        Value::Object(fields) => fields.values_mut().for_each(|value| rewrite_within(value, named)),
+        Value::Array(items) => items.iter_mut().for_each(|item| rewrite_within(item, named)),
         _ => {}
     }
 }

@@ -17,8 +17,8 @@ pub(crate) fn error_of(job: &JobView) -> Option<String> {
         let is_advice = error.ends_with("retry it with --from STEP or --fresh");
         if is_advice { ", unless it has made a refund or another compensation" } else { "" }
     };
-    let told = || job.error.as_ref().map(|error| format!("{error}{}", caveat(error)));
-    limit.or_else(told).or_else(|| lost(last?))
+    let error_text = || job.error.as_ref().map(|error| format!("{error}{}", caveat(error)));
+    limit.or_else(error_text).or_else(|| lost(last?))
 }
 
 /// A message, if the attempt reached its time limit.

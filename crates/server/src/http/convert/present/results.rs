@@ -33,7 +33,7 @@ pub(crate) fn changed() -> Bytes {
 }
 
 /// What a dependent gets of an archived job.
-pub(crate) fn of_archived(job: JobView) -> Option<Bytes> {
+pub(crate) fn archived_result(job: JobView) -> Option<Bytes> {
     if is_changed(&job) { Some(changed()) } else { job.result }
 }
 

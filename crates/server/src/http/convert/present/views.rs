@@ -113,14 +113,14 @@ pub(crate) fn listed_archived(mut view: JobView, form: ListForm) -> Job {
         return archived(view);
     }
     shorten(&mut view, form);
-    Job { archived: true, ..brief((JobOrTombstone::Job(Box::new(view)), WallMs::default())) }
+    Job { archived: true, ..brief_job((JobOrTombstone::Job(Box::new(view)), WallMs::default())) }
 }
 
 /// Converts a job of a brief list for the wire.
-pub(crate) fn brief(mut seen: JobAtTime) -> Job {
+pub(crate) fn brief_job(mut seen: JobAtTime) -> Job {
     let null = bytes::Bytes::from_static(b"null").into();
     let start = payload_of(&mut seen).map(|payload| std::mem::replace(payload, null));
-    let payload_preview = start.and_then(|start| preview(start.here()?));
+    let payload_preview = start.and_then(|start| preview(start.inline_bytes()?));
     let job = job(seen);
     Job { payload: None, payload_preview, progress: job.progress.and_then(brief_progress), ..job }
 }
@@ -160,8 +160,8 @@ pub(crate) fn bytes_of(view: &JobView) -> usize {
     let keys = view
         .group
         .iter()
-        .map(|it| it.as_str().len())
-        .chain(view.conditions.share.iter().map(|it| it.as_str().len()));
+        .map(|group_name| group_name.as_str().len())
+        .chain(view.conditions.share.iter().map(|share| share.as_str().len()));
     let texts = errors.chain(keys).chain(tags).chain(depends_on).sum::<usize>();
     view.payload.bytes.len() + reported + texts
 }
@@ -170,7 +170,7 @@ pub(crate) fn bytes_of(view: &JobView) -> usize {
 /// state's lock.
 pub(crate) fn job((found, now): JobAtTime) -> Job {
     match found {
-        JobOrTombstone::Job(view) => whole(*view, now),
+        JobOrTombstone::Job(view) => full_job(*view, now),
         JobOrTombstone::Tombstone(view) => left_over(view),
     }
 }
@@ -198,7 +198,7 @@ pub(crate) fn no_queue(name: QueueName) -> Queue {
     let (settings, totals) = (QueueSettings::default(), QueueTotals::default());
     let (placement, share_limits) = (Placement::default(), ShareLimits::default());
     let (retry_policy, notes) = Default::default();
-    queue_shown(
+    queue_to_wire(
         QueueView {
             name,
             settings,
@@ -219,23 +219,23 @@ pub(crate) fn no_queue(name: QueueName) -> Queue {
 /// At most `limit` queues after `after`, and the name to continue after.
 pub(crate) fn queues(
     state: &State,
-    reach: Option<&state::QueueRestriction>,
+    restriction: Option<&state::QueueRestriction>,
     after: Option<&QueueName>,
     limit: usize,
     ages: &JobAndWorkerAges,
 ) -> (Vec<Queue>, Option<QueueName>) {
-    let queues = state.queues_within(reach, after, limit + 1).into_iter();
+    let queues = state.queues_within(restriction, after, limit + 1).into_iter();
     let now = ages.now(state.wall());
-    let shown = queues.map(|queue| queue_waiting(queue, now));
-    page(shown.collect(), limit, |queue| &queue.queue)
+    let views = queues.map(|queue| queue_waiting(queue, now));
+    page(views.collect(), limit, |queue| &queue.queue)
 }
 
 fn queue_waiting(view: QueueView, now: WallMs) -> Queue {
     let oldest_pending_ms = waited(&view.totals, now);
-    queue_shown(view, oldest_pending_ms)
+    queue_to_wire(view, oldest_pending_ms)
 }
 
-fn queue_shown(view: QueueView, oldest_pending_ms: Option<u64>) -> Queue {
+fn queue_to_wire(view: QueueView, oldest_pending_ms: Option<u64>) -> Queue {
     let (settings, totals) = (view.settings, view.totals);
     let in_state = |state| totals.by_status.get(&state).copied().unwrap_or(0);
     Queue {
@@ -276,8 +276,9 @@ pub(crate) fn worker(
 ) -> Option<Worker> {
     let poller = by_name(pollers).remove(id.as_str());
     let now = ages.now(state.wall());
-    let known = state.worker(id).map(|known| worker_shown(known, ages, now, poller));
-    known.or_else(|| poller.filter(|poller| poller.is_waiting).map(|poller| newcomer(poller, now)))
+    let known = state.worker(id).map(|known| worker_to_wire(known, ages, now, poller));
+    known
+        .or_else(|| poller.filter(|poller| poller.is_waiting).map(|poller| new_worker(poller, now)))
 }
 
 /// At most `limit` workers after `after`, and the name to continue after.
@@ -292,17 +293,17 @@ pub(crate) fn workers(
     let by_name = by_name(pollers);
     let known = state.workers(after, limit + 1).into_iter().map(|known| {
         let poller = by_name.get(known.id.as_str()).copied();
-        worker_shown(known, ages, now, poller)
+        worker_to_wire(known, ages, now, poller)
     });
     let is_new = |id: &WorkerId| {
         after.is_none_or(|after| id.as_str() > after.as_str()) && state.worker(id).is_none()
     };
     let newcomers = by_name.values().filter(|poller| poller.is_waiting && is_new(&poller.worker));
-    let mut shown: Vec<Worker> =
-        known.chain(newcomers.map(|poller| newcomer(poller, now))).collect();
-    shown.sort_by(|one, other| one.node_id.cmp(&other.node_id));
-    shown.truncate(limit + 1);
-    page(shown, limit, |worker| &worker.node_id)
+    let mut views: Vec<Worker> =
+        known.chain(newcomers.map(|poller| new_worker(poller, now))).collect();
+    views.sort_by(|one, other| one.node_id.cmp(&other.node_id));
+    views.truncate(limit + 1);
+    page(views, limit, |worker| &worker.node_id)
 }
 
 /// The latest request under each name.
@@ -312,7 +313,7 @@ fn by_name(pollers: &[PollingWorker]) -> BTreeMap<&str, &PollingWorker> {
     pollers.into_iter().map(|poller| (poller.worker.as_str(), poller)).collect()
 }
 
-fn worker_shown(
+fn worker_to_wire(
     view: WorkerView,
     ages: &JobAndWorkerAges,
     now: WallMs,
@@ -338,7 +339,7 @@ fn worker_shown(
 }
 
 /// A worker that waits for its first job.
-fn newcomer(poller: &PollingWorker, now: WallMs) -> Worker {
+fn new_worker(poller: &PollingWorker, now: WallMs) -> Worker {
     Worker {
         node_id: poller.worker.plain(),
         labels: poller.labels.clone(),
@@ -357,7 +358,7 @@ fn newcomer(poller: &PollingWorker, now: WallMs) -> Worker {
 }
 
 fn capacity(capacity: &Capacity) -> wire::Capacity {
-    let shown = capacity.iter().map(|(name, has)| {
+    let views = capacity.iter().map(|(name, has)| {
         let has = match has {
             Resource::Amount(amount) => wire::Resource::Amount(*amount),
             Resource::Kinds(kinds) => {
@@ -366,7 +367,7 @@ fn capacity(capacity: &Capacity) -> wire::Capacity {
         };
         (name.to_string(), has)
     });
-    shown.collect()
+    views.collect()
 }
 
 /// Cuts a list to `limit` items. If it was longer, also returns the name of the last remaining
@@ -398,11 +399,11 @@ fn waited(totals: &QueueTotals, now: WallMs) -> Option<u64> {
 /// Converts an archived job for the wire. Checks that its payload is JSON.
 pub(crate) fn archived(view: JobView) -> Job {
     // A finished job has no remaining times, so the current time doesn't matter.
-    Job { archived: true, ..whole(view, WallMs::default()) }
+    Job { archived: true, ..full_job(view, WallMs::default()) }
 }
 
 /// Converts a complete job, which was read when the wall clock showed `now`.
-pub(crate) fn whole(view: JobView, now: WallMs) -> Job {
+pub(crate) fn full_job(view: JobView, now: WallMs) -> Job {
     let (error, run_max_ms) = (lost::error_of(&view), view.conditions.run_max_ms);
     let error_group = view.error_group().map(ErrorGroupId);
     let result_omitted = results::omission(view.result.as_ref(), results::is_changed(&view));
@@ -417,13 +418,17 @@ pub(crate) fn whole(view: JobView, now: WallMs) -> Job {
         waiting_for: view.waiting_for,
         dead_letter_of: view.dead_letter_of,
         // A damaged payload without a good copy is left out.
-        payload: view.payload.bytes.here().map(json),
+        payload: view.payload.bytes.inline_bytes().map(json),
         payload_preview: None,
         priority: Some(view.priority),
         attempt: Some(view.attempts_used),
         max_attempts: Some(view.max_attempts),
         attempts_lost: Some(view.attempts_lost),
-        attempts: view.attempts.into_iter().map(|it| attempt(it, run_max_ms)).collect(),
+        attempts: view
+            .attempts
+            .into_iter()
+            .map(|attempt_view| attempt(attempt_view, run_max_ms))
+            .collect(),
         token: lease.map(|(token, _)| token),
         node_id: holder,
         lease_expires_in_ms: lease.map(|(_, left)| left),
@@ -521,9 +526,9 @@ fn edit(edit: Edit) -> JobEdit {
     JobEdit {
         at_ms: edit.at.0,
         by: edit.by.map(|by| by.to_string()),
-        fields: edit.what.iter().map(name).map(str::to_owned).collect(),
-        queue: edit.what.iter().find_map(queue),
-        priority: edit.what.iter().find_map(priority),
+        fields: edit.fields.iter().map(name).map(str::to_owned).collect(),
+        queue: edit.fields.iter().find_map(queue),
+        priority: edit.fields.iter().find_map(priority),
     }
 }
 

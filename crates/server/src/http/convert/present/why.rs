@@ -4,7 +4,7 @@ pub(crate) mod saved;
 
 use state::{
     AttemptEnd, BATCH_TYPE, Caution, ClockMs, JobId, JobState, Need, Needs, QueueName, Resource,
-    UnsuccessfulAttempt, WaitExplanation, WaitReason, are_asked_for, could_take,
+    UnsuccessfulAttempt, WaitExplanation, WaitReason, claim_selects, could_take,
 };
 use wire::{Reason, WhyCode, for_people};
 
@@ -47,13 +47,13 @@ pub(crate) fn reasons(
         return reasons;
     }
     let asking: Vec<&PollingWorker> =
-        pollers.iter().filter(|poller| asks_for(poller, waits)).collect();
+        pollers.iter().filter(|poller| last_claim_matches(poller, waits)).collect();
     let is_able = |poller: &&&PollingWorker| could_take(&poller.capacity, &waits.needs);
-    let able: Vec<&PollingWorker> = asking.iter().filter(is_able).copied().collect();
-    if able.is_empty() && !asking.is_empty() {
+    let polling_workers: Vec<&PollingWorker> = asking.iter().filter(is_able).copied().collect();
+    if polling_workers.is_empty() && !asking.is_empty() {
         reasons.push(no_fit(&waits.needs, &asking));
     } else if reasons.is_empty() {
-        reasons.push(of_workers(waits, &able, pollers));
+        reasons.push(worker_reason(waits, &polling_workers, pollers));
     }
     reasons.extend(waits.dead_letter_of.iter().map(|from| {
         let text = format!(
@@ -78,11 +78,12 @@ pub(crate) fn add_last_attempt(
     } else {
         format!("an attempt of job {}", attempt.job)
     };
-    let how = if attempt.how == AttemptEnd::Released { "was released" } else { "failed" };
+    let how = if attempt.end == AttemptEnd::Released { "was released" } else { "failed" };
     let ago_ms = now.wall_ms.saturating_sub(attempt.at.0);
     let text = attempt.text.trim().lines().next().unwrap_or_default();
     let text = format!("{whose} {how} {} ago: {text:.600}", for_people(ago_ms));
-    let effect = reasons.iter().position(|it| it.code == WhyCode::NobodyAsks && ago_ms < RECENT_MS);
+    let effect =
+        reasons.iter().position(|reason| reason.code == WhyCode::NobodyAsks && ago_ms < RECENT_MS);
     reasons.insert(effect.unwrap_or(reasons.len()), other("last_attempt", text));
 }
 
@@ -162,7 +163,9 @@ fn explain(
             *counts,
             until.map(|at| at.0.saturating_sub(now.wall_ms)),
         ),
-        WaitReason::Dependencies { open, count, some } => blocked(&waits.job, open, *count, *some),
+        WaitReason::Dependencies { open, count, depends_min_progress } => {
+            blocked(&waits.job, open, *count, *depends_min_progress)
+        }
         WaitReason::Group { job, state } => behind_in_group(job, *state),
         WaitReason::Paused => reason(
             WhyCode::Paused,
@@ -258,7 +261,8 @@ fn dependencies(
     some: Option<(u32, u32)>,
 ) -> String {
     let state = |state: &Option<JobState>| state.map_or("unknown", JobState::as_str);
-    let named: Vec<String> = open.iter().map(|(id, it)| format!("{id} ({})", state(it))).collect();
+    let named: Vec<String> =
+        open.iter().map(|(id, job_state)| format!("{id} ({})", state(job_state))).collect();
     let more = match count - open.len() {
         0 => String::new(),
         more => format!(" and {more} more"),
@@ -275,9 +279,9 @@ fn dependencies(
 }
 
 /// Whether the worker's last claim included jobs of this queue and type.
-fn asks_for(poller: &PollingWorker, waits: &WaitExplanation) -> bool {
+fn last_claim_matches(poller: &PollingWorker, waits: &WaitExplanation) -> bool {
     let named = (&poller.queues[..], &poller.work_types[..]);
-    are_asked_for(named, (&waits.queue, &waits.work_type), waits.is_private)
+    claim_selects(named, (&waits.queue, &waits.work_type), waits.is_private)
 }
 
 /// Says that no worker has everything that the job needs, with the most that workers have.
@@ -306,9 +310,13 @@ fn no_fit(needs: &Needs, asking: &[&PollingWorker]) -> Reason {
 }
 
 /// Says that the queue would grant the job at once, but no worker asks for it.
-fn of_workers(waits: &WaitExplanation, able: &[&PollingWorker], all: &[PollingWorker]) -> Reason {
+fn worker_reason(
+    waits: &WaitExplanation,
+    polling_workers: &[&PollingWorker],
+    all: &[PollingWorker],
+) -> Reason {
     let (queue, work_type) = (&waits.queue, &waits.work_type);
-    if able.iter().any(|poller| poller.is_waiting) {
+    if polling_workers.iter().any(|poller| poller.is_waiting) {
         if waits.caution == Some(Caution::Suspect) {
             let text =
                 "it may crash its worker, so it goes to the next one that holds no other such job";
@@ -316,7 +324,7 @@ fn of_workers(waits: &WaitExplanation, able: &[&PollingWorker], all: &[PollingWo
         }
         return reason(WhyCode::Next, "a waiting worker gets it now".to_owned());
     }
-    let mut last: Vec<&&PollingWorker> = able.iter().collect();
+    let mut last: Vec<&&PollingWorker> = polling_workers.iter().collect();
     last.sort_by_key(|poller| poller.asked_ms_ago);
     let named = last
         .iter()
@@ -328,8 +336,9 @@ fn of_workers(waits: &WaitExplanation, able: &[&PollingWorker], all: &[PollingWo
     } else {
         format!("last asked: {}", named.join(", "))
     };
-    let takes_other_types = |it: &PollingWorker| {
-        it.is_waiting && are_asked_for((&it.queues, &[]), (queue, work_type), waits.is_private)
+    let takes_other_types = |polling_worker: &PollingWorker| {
+        polling_worker.is_waiting
+            && claim_selects((&polling_worker.queues, &[]), (queue, work_type), waits.is_private)
     };
     let advice = if all.iter().any(takes_other_types) {
         "; the idle workers take only other types, so start a worker that has this task"

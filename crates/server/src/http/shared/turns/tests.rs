@@ -23,7 +23,7 @@ fn poll<T>(waiter: &mut Waiter<'_, T>) -> Option<T> {
 
 /// The names of the waiters that may start now. They are removed.
 fn started<Name: Copy, T>(waiters: &mut Vec<(Name, Waiter<'_, T>)>) -> Vec<Name> {
-    waiters.extract_if(.., |(_, it)| poll(it).is_some()).map(|(name, _)| name).collect()
+    waiters.extract_if(.., |(_, waiters)| poll(waiters).is_some()).map(|(name, _)| name).collect()
 }
 
 /// Each poll is one round, once anybody waits.
@@ -67,10 +67,10 @@ async fn more_adds_start_while_workers_find_no_job() {
         started(&mut waiters).len()
     };
 
-    turns.note_idle_worker();
+    turns.record_idle_worker();
     assert_eq!((next_round(), next_round()), (17, 16));
 
-    (0..1_000).for_each(|_| turns.note_idle_worker());
+    (0..1_000).for_each(|_| turns.record_idle_worker());
     let sizes: Vec<usize> = (0..32).map(|_| next_round()).collect();
     assert_eq!((sizes[0], sizes[31]), (64, 16));
 }

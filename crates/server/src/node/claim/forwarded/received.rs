@@ -51,7 +51,7 @@ pub(crate) struct ReceivedClaims {
     requests: Arc<RequestExecutor>,
     workers: Arc<WaitingWorkers>,
     at_leader: Arc<ClaimsAtLeader>,
-    register: Arc<ClaimRegistry>,
+    registry: Arc<ClaimRegistry>,
 }
 
 impl ReceivedClaims {
@@ -62,8 +62,8 @@ impl ReceivedClaims {
         at_leader: Arc<ClaimsAtLeader>,
     ) -> Self {
         let Shared { lifecycle, peers, .. } = shared.clone();
-        let register = Arc::default();
-        Self { lifecycle, peers, requests, workers, at_leader, register }
+        let registry = Arc::default();
+        Self { lifecycle, peers, requests, workers, at_leader, registry }
     }
 
     /// Claims for another node. If the claim has to wait, this node says so at once, and the outcome is sent later.
@@ -77,22 +77,22 @@ impl ReceivedClaims {
             return Err(AttemptError::NotProposed);
         }
         let ForwardedClaim { claim, wait_ms, remaining_ms, ticket, may_come_again } = forwarded;
-        let asked = Arc::new(RankedClaim { with: ClaimWithCapacity { claim, capacity }, rank });
-        let claim = &asked.with.claim;
-        let work = EncodedCommands::one(&asked.command());
+        let requested = Arc::new(RankedClaim { with: ClaimWithCapacity { claim, capacity }, rank });
+        let claim = &requested.with.claim;
+        let commands = EncodedCommands::one(&requested.command());
         let permit =
-            self.requests.admission().admit_claim(work.bytes).map_err(AttemptError::from)?;
+            self.requests.admission().admit_claim(commands.bytes).map_err(AttemptError::from)?;
         let allowance =
-            self.requests.admission().admit_waiter(caller, claim, work.bytes, wait_ms > 0)?;
+            self.requests.admission().admit_waiter(caller, claim, commands.bytes, wait_ms > 0)?;
         let now = Instant::now();
         let (reply, mut outcome) = oneshot::channel();
         let (begins_to_wait, mut waits) = oneshot::channel();
-        let received = self.register.receive(from, ticket, claim);
-        let waiting = self.workers.enter(&asked);
+        let received = self.registry.receive(from, ticket, claim);
+        let waiting = self.workers.enter(&requested);
         let claimant = PendingClaim {
-            caller: Caller::Node(SendingNode { register: Arc::clone(&self.register), id: from }),
-            work,
-            asked: Arc::clone(&asked),
+            caller: Caller::Node(SendingNode { registry: Arc::clone(&self.registry), id: from }),
+            commands,
+            claim: Arc::clone(&requested),
             wait_until: now + Duration::from_millis(wait_ms),
             hold: Duration::ZERO,
             deadline: now + Duration::from_millis(remaining_ms),
@@ -111,9 +111,9 @@ impl ReceivedClaims {
             }
             Ok(()) = &mut waits => {}
         }
-        self.lifecycle.spawn(Arc::clone(self).settle(
+        self.lifecycle.spawn(Arc::clone(self).forward_outcome(
             received,
-            asked,
+            requested,
             outcome,
             (permit, allowance, waiting),
         ));
@@ -126,21 +126,21 @@ impl ReceivedClaims {
         from: PeerId,
         ClaimCancellation { ticket }: ClaimCancellation,
     ) -> Response {
-        self.register.forget(from, ticket);
-        Response::Forgotten
+        self.registry.forget(from, ticket);
+        Response::ClaimCancelled
     }
 
     /// Tells a follower that this node is there and still has its claims.
     pub(crate) fn on_ping(&self, from: PeerId) -> Response {
-        if self.register.note_contact(from) { Response::Pong } else { Response::Declined }
+        if self.registry.record_contact(from) { Response::Pong } else { Response::Declined }
     }
 
     /// Waits for a claim's outcome and sends it to the node that the claim came from. Until then, `_counted` counts
     /// the claim as in progress and its worker as waiting.
-    async fn settle(
+    async fn forward_outcome(
         self: Arc<Self>,
         claim: ReceivedClaim,
-        asked: Arc<RankedClaim>,
+        requested: Arc<RankedClaim>,
         mut outcome: DeliveryReceiver,
         _counted: (Permit, Option<Allowance>, WaitingWorkerGuard),
     ) {
@@ -155,7 +155,7 @@ impl ReceivedClaims {
             Some(Ok(delivery)) => Ok(delivery.outcome().clone()),
             Some(Err(attempt_error)) => Err(*attempt_error),
             None if claim.cancel.is_superseded.load(Ordering::Acquire) => {
-                match self.at_leader.read_empty(&asked, Instant::now() + CALL_TIMEOUT).await {
+                match self.at_leader.read_empty(&requested, Instant::now() + CALL_TIMEOUT).await {
                     Ok((empty, false)) => Ok(empty),
                     // The node sends the claim again, and it gets the same jobs as its repeat.
                     _ => Err(AttemptError::Unknown),
@@ -164,7 +164,7 @@ impl ReceivedClaims {
             None => return,
         };
         let Some(peer) = self.peers.find(claim.from) else { return };
-        let settle = Request::Settle(ClaimResult { ticket: claim.ticket, outcome });
+        let settle = Request::ClaimResult(ClaimResult { ticket: claim.ticket, outcome });
         if self.is_taken(&peer, &settle).await
             && let Some(Ok(delivery)) = delivery
         {
@@ -180,27 +180,31 @@ impl ReceivedClaims {
         let give_up_at = Instant::now() + REACH_TIMEOUT;
         while Instant::now() < give_up_at {
             match self.send_outcome(peer, request.clone()).await {
-                Ok(Response::Settled { is_wanted: false } | Response::Declined) => return false,
+                Ok(Response::ClaimResultReceived { is_wanted: false } | Response::Declined) => {
+                    return false;
+                }
                 Ok(_) => return true,
                 Err(NoResponse::Lost | NoResponse::Unreadable(_)) => {
                     // If the outcome didn't arrive, the node gets it by sending its claims again after its next ping.
-                    self.register.lock().given_up.insert(peer.id);
+                    self.registry.lock().given_up.insert(peer.id);
                     return true;
                 }
-                Err(NoResponse::Unreachable) if self.register.maybe_give_up(peer.id) => break,
+                Err(NoResponse::Unreachable) if self.registry.suspend_peer_if_silent(peer.id) => {
+                    break;
+                }
                 Err(NoResponse::Unreachable) => sleep(REACH_PAUSE).await,
             }
         }
-        self.register.give_up(peer.id);
+        self.registry.suspend_peer(peer.id);
         false
     }
 
     async fn send_outcome(&self, peer: &Peer, request: Bytes) -> Result<Response, NoResponse> {
         #[cfg(test)]
-        if self.register.loses_next_outcome.swap(false, Ordering::Relaxed) {
+        if self.registry.loses_next_outcome.swap(false, Ordering::Relaxed) {
             return Err(NoResponse::Lost);
         }
-        self.peers.ask(peer, request, CALL_TIMEOUT).await
+        self.peers.send_request(peer, request, CALL_TIMEOUT).await
     }
 }
 
@@ -263,7 +267,7 @@ impl ClaimRegistry {
             known.supersede(from, before);
         }
         known.claims.insert((from, ticket), Arc::clone(&cancel));
-        ReceivedClaim { register: Arc::clone(self), from, ticket, identity, cancel }
+        ReceivedClaim { registry: Arc::clone(self), from, ticket, identity, cancel }
     }
 
     /// Cancels a claim, if it is still here.
@@ -273,14 +277,14 @@ impl ClaimRegistry {
 
     /// Notes that a peer asked whether this node is there. Peers ask that while their claims wait here. Returns
     /// `false` if some of these claims were given up since it last asked, so that it must send them again.
-    fn note_contact(&self, from: PeerId) -> bool {
+    fn record_contact(&self, from: PeerId) -> bool {
         let mut known = self.lock();
         known.last_contact.insert(from, Instant::now());
         !known.given_up.remove(&from)
     }
 
     /// Gives up a peer that has been silent for too long. Returns `false` if the peer is there.
-    fn maybe_give_up(&self, peer: PeerId) -> bool {
+    fn suspend_peer_if_silent(&self, peer: PeerId) -> bool {
         let mut known = self.lock();
         let is_silent = known.last_contact.get(&peer).is_none_or(|at| at.elapsed() > SILENCE_MAX);
         if is_silent {
@@ -290,7 +294,7 @@ impl ClaimRegistry {
     }
 
     /// Grants nothing to the claims of a peer until the peer makes contact again.
-    fn give_up(&self, peer: PeerId) {
+    fn suspend_peer(&self, peer: PeerId) {
         let mut known = self.lock();
         known.last_contact.remove(&peer);
         known.given_up.insert(peer);
@@ -304,7 +308,7 @@ impl ClaimRegistry {
 /// One claim that came from a peer.
 #[derive(Debug)]
 struct ReceivedClaim {
-    register: Arc<ClaimRegistry>,
+    registry: Arc<ClaimRegistry>,
     from: PeerId,
     ticket: u64,
     identity: ClaimIdentity,
@@ -320,7 +324,7 @@ impl ReceivedClaim {
 
 impl Drop for ReceivedClaim {
     fn drop(&mut self) {
-        let mut known = self.register.lock();
+        let mut known = self.registry.lock();
         known.claims.remove(&(self.from, self.ticket));
         if known.tickets.get(&self.identity) == Some(&self.ticket) {
             known.tickets.remove(&self.identity);
@@ -331,14 +335,14 @@ impl Drop for ReceivedClaim {
 /// The node that a claim came from.
 #[derive(Debug, Clone)]
 pub(crate) struct SendingNode {
-    register: Arc<ClaimRegistry>,
+    registry: Arc<ClaimRegistry>,
     id: PeerId,
 }
 
 impl SendingNode {
     /// Whether the node has been silent for too long. If so, gives up its claims.
     pub(in crate::node::claim) fn is_gone(&self) -> bool {
-        self.register.maybe_give_up(self.id)
+        self.registry.suspend_peer_if_silent(self.id)
     }
 }
 
@@ -346,19 +350,19 @@ impl SendingNode {
 impl ReceivedClaims {
     /// Loses the next `Settle` on its way, as a connection does that breaks.
     pub(crate) fn lose_next_outcome(&self) {
-        self.register.loses_next_outcome.store(true, Ordering::Relaxed);
+        self.registry.loses_next_outcome.store(true, Ordering::Relaxed);
     }
 
     /// Cancels all claims of a peer.
     pub(crate) fn cancel_all_of(&self, peer: PeerId) {
-        let known = self.register.lock();
+        let known = self.registry.lock();
         let its = known.claims.keys().filter(|(from, _)| *from == peer);
         its.for_each(|(from, ticket)| known.forget(*from, *ticket));
     }
 
     /// Grants nothing to the claims of a peer until the peer makes contact again.
-    pub(crate) fn give_up(&self, peer: PeerId) {
-        self.register.give_up(peer);
+    pub(crate) fn suspend_peer(&self, peer: PeerId) {
+        self.registry.suspend_peer(peer);
     }
 }
 
@@ -390,17 +394,17 @@ mod tests {
         let register = Arc::new(ClaimRegistry::default());
         let _sent = [1, 2].map(|peer| register.receive(peer, 7, &claim("w", "r")));
         sleep(PING_EVERY + PING_TIMEOUT).await;
-        assert!(register.note_contact(1));
+        assert!(register.record_contact(1));
         sleep(PING_EVERY + PING_TIMEOUT).await;
-        assert!(!register.maybe_give_up(1) && register.maybe_give_up(2));
+        assert!(!register.suspend_peer_if_silent(1) && register.suspend_peer_if_silent(2));
         let _another = register.receive(2, 8, &claim("w", "q"));
-        assert!(!register.maybe_give_up(2));
-        assert!(!register.note_contact(2), "the claim before is given up all the same");
-        assert!(register.note_contact(2), "it is notified once");
-        register.give_up(1);
-        assert!(register.maybe_give_up(1));
-        assert!(!register.note_contact(1));
-        assert!(!register.maybe_give_up(1));
+        assert!(!register.suspend_peer_if_silent(2));
+        assert!(!register.record_contact(2), "the claim before is given up all the same");
+        assert!(register.record_contact(2), "it is notified once");
+        register.suspend_peer(1);
+        assert!(register.suspend_peer_if_silent(1));
+        assert!(!register.record_contact(1));
+        assert!(!register.suspend_peer_if_silent(1));
     }
 
     #[tokio::test]

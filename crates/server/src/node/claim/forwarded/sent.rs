@@ -66,7 +66,7 @@ impl SentClaims {
         let wait_until = if claimant.is_abandoned() { now } else { claimant.wait_until };
         let remaining = claimant.deadline.saturating_duration_since(now);
         let mut settled = self.tickets.issue();
-        let RankedClaim { with: ClaimWithCapacity { claim, capacity }, rank } = &*claimant.asked;
+        let RankedClaim { with: ClaimWithCapacity { claim, capacity }, rank } = &*claimant.claim;
         let forwarded = ForwardedClaim {
             claim: claim.clone(),
             wait_ms: whole_ms(wait_until.saturating_duration_since(now)),
@@ -80,9 +80,9 @@ impl SentClaims {
             Caller::Client(id) => id,
             Caller::Node(_) => CallerId::ANONYMOUS,
         };
-        let request = Request::ClaimOf(caller, forwarded);
+        let request = Request::ClaimOfCaller(caller, forwarded);
         let timeout = claimant.hold.max(ATTEMPT_TIMEOUT).min(remaining);
-        match self.routing.ask(route, &request, timeout).await? {
+        match self.routing.request_from_leader(route, &request, timeout).await? {
             Response::Claimed(outcome) => return outcome,
             Response::Waiting => claimant.has_waited = true,
             Response::Declined => return Err(AttemptError::NotProposed),
@@ -113,7 +113,8 @@ impl SentClaims {
             if self.tickets.lock().is_empty() || !matches!(route, Route::There { .. }) {
                 continue;
             }
-            let response = self.routing.ask(&route, &Request::Ping, PING_TIMEOUT).await;
+            let response =
+                self.routing.request_from_leader(&route, &Request::Ping, PING_TIMEOUT).await;
             if response != Ok(Response::Pong) {
                 self.tickets.lose_all();
             }
@@ -122,7 +123,7 @@ impl SentClaims {
 
     /// Accepts the outcome of one of this node's claims from the leader.
     pub(crate) fn on_settle(&self, ClaimResult { ticket, outcome }: ClaimResult) -> Response {
-        Response::Settled { is_wanted: self.tickets.settle(ticket, outcome) }
+        Response::ClaimResultReceived { is_wanted: self.tickets.deliver_outcome(ticket, outcome) }
     }
 
     /// Withdraws a claim from the leader, which releases any job that it grants to nobody.
@@ -131,11 +132,11 @@ impl SentClaims {
             return outcome;
         }
         let (routing, route) = (Arc::clone(&self.routing), route.clone());
-        let forget = Request::Forget(ClaimCancellation { ticket: settled.ticket });
+        let forget = Request::CancelClaim(ClaimCancellation { ticket: settled.ticket });
         self.lifecycle.spawn(async move {
             // If this request is lost, the claim stays in the wait list until its wait is over. A job that it is granted
             // isn't wanted here, and so is released.
-            let _ = routing.ask(&route, &forget, FORGET_TIMEOUT).await;
+            let _ = routing.request_from_leader(&route, &forget, FORGET_TIMEOUT).await;
         });
         Err(AttemptError::NotProposed)
     }
@@ -169,7 +170,7 @@ impl PendingClaimTickets {
     }
 
     /// Passes on an outcome from the leader. Returns `false` if no claim waits for it.
-    fn settle(&self, ticket: u64, outcome: Result<Outcome, AttemptError>) -> bool {
+    fn deliver_outcome(&self, ticket: u64, outcome: Result<Outcome, AttemptError>) -> bool {
         let waiting = self.lock().remove(&ticket);
         waiting.is_some_and(|waiting| waiting.send(outcome).is_ok())
     }
@@ -230,22 +231,25 @@ mod tests {
         let mut settled = tickets.issue();
         let other = tickets.issue();
         assert_ne!(settled.ticket, other.ticket);
-        assert!(tickets.settle(settled.ticket, Ok(nothing())));
+        assert!(tickets.deliver_outcome(settled.ticket, Ok(nothing())));
         assert_eq!(settled.outcome().await, Ok(nothing()));
-        assert!(!tickets.settle(settled.ticket, Ok(nothing())), "a second word is not wanted");
+        assert!(
+            !tickets.deliver_outcome(settled.ticket, Ok(nothing())),
+            "a second word is not wanted"
+        );
     }
 
     #[test]
     fn no_outcome_is_lost_between_the_two_nodes() {
         let tickets = PendingClaimTickets::starting_at(0);
         let mut early = tickets.issue();
-        assert!(tickets.settle(early.ticket, Ok(nothing())));
+        assert!(tickets.deliver_outcome(early.ticket, Ok(nothing())));
         assert_eq!(early.close(), Some(Ok(nothing())));
         let mut late = tickets.issue();
         assert_eq!(late.close(), None);
-        assert!(!tickets.settle(late.ticket, Ok(nothing())));
+        assert!(!tickets.deliver_outcome(late.ticket, Ok(nothing())));
         let dropped = tickets.issue().ticket;
-        assert!(!tickets.settle(dropped, Ok(nothing())));
+        assert!(!tickets.deliver_outcome(dropped, Ok(nothing())));
         drop((early, late));
         assert!(tickets.lock().is_empty());
     }

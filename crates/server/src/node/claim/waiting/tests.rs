@@ -17,13 +17,13 @@ fn in_line(line: &Arc<WaitingClaims>, queues: &[&str], kinds: &[&str]) -> Waiter
         work_types: kinds.iter().copied().map(work_type).collect(),
         ..samples::claim("w", "r")
     };
-    let mut place = line.join(&claim.into()).unwrap();
-    place.start_waiting();
-    place
+    let mut waiter = line.join(&claim.into()).unwrap();
+    waiter.start_waiting();
+    waiter
 }
 
-async fn is_woken(place: &WaiterHandle) -> bool {
-    tokio::time::timeout(Duration::ZERO, place.woken()).await.is_ok()
+async fn is_woken(waiter: &WaiterHandle) -> bool {
+    tokio::time::timeout(Duration::ZERO, waiter.woken()).await.is_ok()
 }
 
 #[tokio::test]
@@ -35,8 +35,8 @@ async fn one_job_wakes_the_oldest_claim_that_it_fits() {
     let younger = in_line(&waiting, &["a", "b"], &["x", "y"]);
     waiting.lock().wake(&ready("a", "x"));
     assert!(is_woken(&oldest).await);
-    for place in [&other_queue, &other_kind, &younger] {
-        assert!(!is_woken(place).await);
+    for waiter in [&other_queue, &other_kind, &younger] {
+        assert!(!is_woken(waiter).await);
     }
     waiting.lock().wake(&ready("a", "x"));
     assert!(is_woken(&younger).await);
@@ -46,9 +46,9 @@ async fn one_job_wakes_the_oldest_claim_that_it_fits() {
 async fn a_claim_is_found_however_it_names_its_queue() {
     for (queues, kinds) in [(&[][..], &[][..]), (&["a"], &[]), (&[], &["x"]), (&["a"], &["x"])] {
         let waiting = Arc::new(WaitingClaims::default());
-        let place = in_line(&waiting, queues, kinds);
+        let waiter = in_line(&waiting, queues, kinds);
         waiting.lock().wake(&ready("a", "x"));
-        assert!(is_woken(&place).await, "{queues:?} {kinds:?}");
+        assert!(is_woken(&waiter).await, "{queues:?} {kinds:?}");
     }
 }
 
@@ -60,7 +60,7 @@ async fn a_claim_that_was_beaten_keeps_its_place() {
     waiting.lock().wake(&ready("a", "x"));
     assert!(is_woken(&first).await);
     first.start_waiting();
-    first.stay(false);
+    first.keep_waiting(false);
     waiting.lock().wake(&ready("a", "x"));
     assert!(is_woken(&first).await);
     assert!(!is_woken(&second).await);
@@ -70,9 +70,9 @@ async fn a_claim_that_was_beaten_keeps_its_place() {
 async fn a_worker_keeps_its_place_until_it_gets_a_job() {
     let waiting = Arc::new(WaitingClaims::default());
     let claim_of = |worker| {
-        let mut place = waiting.join(&samples::claim(worker, "r").into()).unwrap();
-        place.start_waiting();
-        place
+        let mut waiter = waiting.join(&samples::claim(worker, "r").into()).unwrap();
+        waiter.start_waiting();
+        waiter
     };
     let timed_out = claim_of("first");
     let second = claim_of("second");
@@ -122,7 +122,7 @@ async fn a_claim_that_tries_its_luck_is_not_woken() {
     let waiting = Arc::new(WaitingClaims::default());
     let trying = in_line(&waiting, &[], &[]);
     let other = in_line(&waiting, &[], &[]);
-    trying.step_out();
+    trying.leave_while_proposing();
     waiting.lock().wake(&ready("a", "x"));
     assert!(!is_woken(&trying).await);
     assert!(is_woken(&other).await);
@@ -131,10 +131,10 @@ async fn a_claim_that_tries_its_luck_is_not_woken() {
 #[test]
 fn a_line_that_is_left_holds_nothing() {
     let waiting = Arc::new(WaitingClaims::default());
-    let place = in_line(&waiting, &["a", "b"], &["x", "y"]);
+    let waiter = in_line(&waiting, &["a", "b"], &["x", "y"]);
     assert_eq!(waiting.lock().keys, 4);
     waiting.lock().wake(&ready("a", "x"));
-    drop(place);
+    drop(waiter);
     let line = waiting.lock();
     assert!(line.waiting.is_empty() && line.by_key.is_empty() && line.woken.is_empty());
     assert!(line.with_capacity_by_key.is_empty() && line.by_worker.is_empty());
@@ -161,16 +161,16 @@ async fn a_claim_that_stands_aside_passes_its_wake_ups_on() {
     waiting.lock().wake(&ready("a", "x"));
     assert!(is_woken(&first).await);
     first.start_waiting();
-    first.stand_aside();
+    first.leave_and_pass_wake_ups();
     assert!(is_woken(&second).await, "the wake-up of before");
     second.start_waiting();
-    second.stay(false);
+    second.keep_waiting(false);
     first.start_waiting();
     waiting.lock().wake(&ready("a", "x"));
-    first.stand_aside();
+    first.leave_and_pass_wake_ups();
     assert!(is_woken(&second).await, "a wake-up that came meanwhile");
     second.start_waiting();
-    second.stay(false);
+    second.keep_waiting(false);
     waiting.lock().wake(&ready("a", "x"));
     assert!(is_woken(&second).await, "the first stands in line no more");
 }
@@ -183,7 +183,7 @@ async fn a_claim_that_leaves_without_that_job_wakes_another() {
         let second = in_line(&waiting, &["a"], &[]);
         waiting.lock().wake(&ready("a", "x"));
         first.start_waiting();
-        first.step_out();
+        first.leave_while_proposing();
         if took_another {
             first.leave_with([(&queue("b"), &work_type("x"))].into_iter());
         } else {
@@ -214,11 +214,11 @@ async fn a_queue_that_opens_wakes_all_who_take_its_jobs() {
         .map(|(queues, kinds)| in_line(&waiting, queues, kinds));
     let others = [&["a"], &["c"], &["bb"]].map(|queues| in_line(&waiting, queues, &[]));
     waiting.wake_all_of(&queue("b"));
-    for place in &fitting {
-        assert!(is_woken(place).await);
+    for waiter in &fitting {
+        assert!(is_woken(waiter).await);
     }
-    for place in &others {
-        assert!(!is_woken(place).await);
+    for waiter in &others {
+        assert!(!is_woken(waiter).await);
     }
     assert_eq!(waiting.count(), others.len());
 }
@@ -227,9 +227,9 @@ async fn a_queue_that_opens_wakes_all_who_take_its_jobs() {
 fn able(line: &Arc<WaitingClaims>, worker: &str, cores: u64, rank: u8) -> WaiterHandle {
     let capacity = [("cores".into(), Resource::Amount(cores))].into();
     let with = ClaimWithCapacity { claim: samples::claim(worker, "r"), capacity };
-    let mut place = line.join(&RankedClaim { with, rank }).unwrap();
-    place.start_waiting();
-    place
+    let mut waiter = line.join(&RankedClaim { with, rank }).unwrap();
+    waiter.start_waiting();
+    waiter
 }
 
 fn with_cores(cores: u64) -> ReadyJob {
@@ -249,10 +249,10 @@ async fn a_job_that_needs_something_wakes_the_first_worker_that_has_it() {
     // cores.
     large.start_waiting();
     assert!(!is_woken(&larger).await);
-    large.stay(false);
+    large.keep_waiting(false);
     assert!(is_woken(&larger).await);
-    for place in [&says_nothing, &small, &large] {
-        assert!(!is_woken(place).await);
+    for waiter in [&says_nothing, &small, &large] {
+        assert!(!is_woken(waiter).await);
     }
     waiting.lock().wake_claims_of(&samples::worker("large"));
     assert!(is_woken(&large).await, "it has let go of a job");
@@ -264,9 +264,9 @@ async fn the_highest_rank_is_woken_first_and_then_the_oldest() {
     let low = able(&waiting, "low", 1, 10);
     let high = able(&waiting, "high", 1, 90);
     let younger = able(&waiting, "younger", 1, 90);
-    for place in [&high, &younger, &low] {
+    for waiter in [&high, &younger, &low] {
         waiting.lock().wake(&ready("a", "x"));
-        assert!(is_woken(place).await);
+        assert!(is_woken(waiter).await);
     }
 }
 
@@ -296,14 +296,14 @@ async fn no_claim_on_standby_overtakes_one_of_a_higher_rank() {
     let work = crate::node::request::EncodedCommands::tick();
     let (standby, _receiver) = StandbyClaim::new(work, 1, tokio::time::Instant::now());
     low.set_standby(Some((standby, Caller::Client(crate::node::CallerId::ANONYMOUS))));
-    let asked = RankedClaim { rank: RANK_MAX, ..samples::claim("fast", "r").into() };
-    let mut high = waiting.join(&asked).unwrap();
+    let claim = RankedClaim { rank: RANK_MAX, ..samples::claim("fast", "r").into() };
+    let mut high = waiting.join(&claim).unwrap();
     high.start_waiting();
     assert!(!take(false), "the other claim is searching");
-    high.step_out();
+    high.leave_while_proposing();
     assert!(!take(false), "it may still get nothing");
     drop(high);
-    let mut elsewhere = asked;
+    let mut elsewhere = claim;
     elsewhere.with.claim.queues = vec![queue("b")];
     let mut high = waiting.join(&elsewhere).unwrap();
     high.start_waiting();

@@ -43,12 +43,12 @@ fn names(taken: &EventBatch) -> Vec<u64> {
 
 #[tokio::test]
 async fn a_listener_hears_later_events_in_order() {
-    let bench = Fixture::new(2, 10);
-    bench.record([1]);
-    assert!(!bench.events.is_recording(), "nobody listens");
-    let mut cursor = bench.listen(None);
+    let fixture = Fixture::new(2, 10);
+    fixture.record([1]);
+    assert!(!fixture.events.is_recording(), "nobody listens");
+    let mut cursor = fixture.listen(None);
     let begun_at = cursor.position();
-    bench.record([2, 3]);
+    fixture.record([2, 3]);
     let taken = cursor.next(&all).await;
     assert_eq!((names(&taken), &taken.gap), (vec![2, 3], &None));
     assert_eq!(taken.events[1].id, cursor.position());
@@ -57,11 +57,11 @@ async fn a_listener_hears_later_events_in_order() {
 
 #[tokio::test]
 async fn only_an_event_that_it_wants_wakes_a_listener() {
-    let bench = Fixture::new(2, 10);
-    let mut cursor = bench.listen(None);
-    let events = Arc::clone(&bench.events);
+    let fixture = Fixture::new(2, 10);
+    let mut cursor = fixture.listen(None);
+    let events = Arc::clone(&fixture.events);
     let task = tokio::spawn(async move {
-        let wants = |what: &EventKind| *what == host(4);
+        let wants = |kind: &EventKind| *kind == host(4);
         names(&cursor.next(&wants).await)
     });
     for name in 3..=4 {
@@ -73,50 +73,50 @@ async fn only_an_event_that_it_wants_wakes_a_listener() {
 
 #[tokio::test]
 async fn who_names_the_last_event_that_it_had_misses_nothing() {
-    let bench = Fixture::new(2, 10);
-    let mut cursor = bench.listen(None);
-    bench.record([1, 2]);
+    let fixture = Fixture::new(2, 10);
+    let mut cursor = fixture.listen(None);
+    fixture.record([1, 2]);
     let had = cursor.next(&all).await.events[0].id;
     drop(cursor);
-    bench.record([3]);
-    let taken = bench.listen(Some(had)).next(&all).await;
+    fixture.record([3]);
+    let taken = fixture.listen(Some(had)).next(&all).await;
     assert_eq!((names(&taken), taken.gap), (vec![2, 3], None));
 }
 
 #[tokio::test]
 async fn a_slow_listener_is_told_how_many_it_missed() {
-    let bench = Fixture::new(1, 3);
-    let mut cursor = bench.listen(None);
+    let fixture = Fixture::new(1, 3);
+    let mut cursor = fixture.listen(None);
     let before = cursor.position();
-    bench.record(1..=5);
+    fixture.record(1..=5);
     let taken = cursor.next(&all).await;
     let until = EventId { number: before.number + 2, ..before };
     let reason = GapReason::TooSlow;
     assert_eq!(taken.gap, Some(MissedRange { reason, after: before, until, missed: Some(2) }));
     assert_eq!(names(&taken), [3, 4, 5]);
-    let metrics = bench.events.metrics();
+    let metrics = fixture.events.metrics();
     assert_eq!((metrics.recorded, metrics.missed, metrics.gaps["too_slow"]), (5, 2, 1));
 }
 
 #[tokio::test]
 async fn an_unknown_event_id_is_a_gap() {
-    let bench = Fixture::new(1, 2);
-    let mut cursor = bench.listen(None);
-    bench.record(1..=2);
+    let fixture = Fixture::new(1, 2);
+    let mut cursor = fixture.listen(None);
+    fixture.record(1..=2);
     let last = cursor.next(&all).await.events[1].id;
     drop(cursor);
     let strange = EventId { run: 0xb, number: last.number };
     let ahead = EventId { number: last.number + 10, ..last };
     for after in [strange, ahead] {
-        let mut cursor = bench.listen(Some(after));
-        bench.record([7]);
+        let mut cursor = fixture.listen(Some(after));
+        fixture.record([7]);
         let taken = cursor.next(&all).await;
         let gap = taken.gap.as_ref().unwrap();
         assert_eq!((gap.reason, gap.after, gap.missed), (GapReason::OtherRun, after, None));
         assert_eq!(names(&taken), [7], "what comes from now on");
     }
-    bench.record(8..=9);
-    let taken = bench.listen(Some(last)).next(&all).await;
+    fixture.record(8..=9);
+    let taken = fixture.listen(Some(last)).next(&all).await;
     assert_eq!(
         taken.gap.as_ref().map(|gap| (gap.reason, gap.missed)),
         Some((GapReason::TooOld, Some(2)))
@@ -126,16 +126,16 @@ async fn an_unknown_event_id_is_a_gap() {
 
 #[tokio::test]
 async fn events_outlive_the_last_listener_for_a_while() {
-    let bench = Fixture::new(1, 10);
-    let had = bench.listen(None).position();
-    bench.clock.monotonic.fetch_add(whole_ms(KEPT_FOR), Ordering::Relaxed);
-    bench.record([1]);
-    assert_eq!(names(&bench.listen(Some(had)).next(&all).await), [1]);
-    bench.clock.monotonic.fetch_add(whole_ms(KEPT_FOR) + 1, Ordering::Relaxed);
-    bench.record([2, 3]);
-    assert!(!bench.events.is_recording());
-    let mut cursor = bench.listen(Some(had));
-    bench.record([4]);
+    let fixture = Fixture::new(1, 10);
+    let had = fixture.listen(None).position();
+    fixture.clock.monotonic.fetch_add(whole_ms(KEPT_FOR), Ordering::Relaxed);
+    fixture.record([1]);
+    assert_eq!(names(&fixture.listen(Some(had)).next(&all).await), [1]);
+    fixture.clock.monotonic.fetch_add(whole_ms(KEPT_FOR) + 1, Ordering::Relaxed);
+    fixture.record([2, 3]);
+    assert!(!fixture.events.is_recording());
+    let mut cursor = fixture.listen(Some(had));
+    fixture.record([4]);
     let taken = cursor.next(&all).await;
     assert_eq!(
         taken.gap.as_ref().map(|gap| (gap.reason, gap.missed)),
@@ -146,12 +146,12 @@ async fn events_outlive_the_last_listener_for_a_while() {
 
 #[tokio::test]
 async fn a_late_and_slow_listener_is_told_of_one_gap() {
-    let bench = Fixture::new(1, 2);
-    let had = bench.listen(None).position();
-    bench.record(1..=3);
-    let mut cursor = bench.listen(Some(had));
+    let fixture = Fixture::new(1, 2);
+    let had = fixture.listen(None).position();
+    fixture.record(1..=3);
+    let mut cursor = fixture.listen(Some(had));
     assert_eq!(cursor.position(), had, "until it is told it may as well ask again");
-    bench.record(4..=5);
+    fixture.record(4..=5);
     let taken = cursor.next(&all).await;
     let until = EventId { number: had.number + 3, ..had };
     let reason = GapReason::TooOld;
@@ -161,31 +161,31 @@ async fn a_late_and_slow_listener_is_told_of_one_gap() {
 
 #[tokio::test]
 async fn a_gap_of_the_nodes_own_reaches_everyone() {
-    let bench = Fixture::new(1, 10);
-    let mut cursor = bench.listen(None);
+    let fixture = Fixture::new(1, 10);
+    let mut cursor = fixture.listen(None);
     let gap = Gap { reason: GapReason::Snapshot, after: None, missed: None, rev: Rev(9) };
-    bench.events.record_one(1, EventKind::Gap(gap.clone()));
+    fixture.events.record_one(1, EventKind::Gap(gap.clone()));
     let taken = cursor.next(&|_: &EventKind| false).await;
-    assert_eq!(taken.events[0].what, EventKind::Gap(gap));
-    assert_eq!(bench.events.metrics().gaps["snapshot"], 1);
+    assert_eq!(taken.events[0].kind, EventKind::Gap(gap));
+    assert_eq!(fixture.events.metrics().gaps["snapshot"], 1);
 }
 
 #[test]
 fn slots_are_bounded_and_freed() {
-    let bench = Fixture::new(1, 10);
-    let cursor = bench.listen(None);
-    assert!(matches!(bench.events.listen(None), Err(NotAppliedReason::TooManyWaiters { .. })));
-    assert_eq!(bench.events.metrics().listeners, 1);
+    let fixture = Fixture::new(1, 10);
+    let cursor = fixture.listen(None);
+    assert!(matches!(fixture.events.listen(None), Err(NotAppliedReason::TooManyWaiters { .. })));
+    assert_eq!(fixture.events.metrics().listeners, 1);
     drop(cursor);
-    bench.listen(None);
+    fixture.listen(None);
 }
 
 #[tokio::test]
 async fn one_turn_takes_so_many_and_no_more() {
-    let bench = Fixture::new(1, 4096);
-    let mut cursor = bench.listen(None);
-    bench.record(1..=1_000);
+    let fixture = Fixture::new(1, 4096);
+    let mut cursor = fixture.listen(None);
+    fixture.record(1..=1_000);
     assert_eq!(cursor.next(&all).await.events.len(), TAKEN_MAX);
-    let late = |what: &EventKind| *what == host(1_000);
+    let late = |kind: &EventKind| *kind == host(1_000);
     assert_eq!(names(&cursor.next(&late).await), [1_000]);
 }

@@ -35,7 +35,7 @@ async fn a_step_of_the_leaders_clock_starts_no_job_early() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wrong_clock_at_boot_starts_no_job_early() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::from_voters(3).await;
     submit(cluster.node(0), add_delayed("later", Delay::For(HOUR_MS))).await;
     // Only the server with the wrong clock and one other get the last entry, and that one stays down. So the former must lead.
     let wrong = cluster.leader().await;

@@ -68,16 +68,16 @@ pub(super) struct Cluster {
 
 impl Cluster {
     /// Starts this many voters and waits for a leader.
-    pub(super) async fn of(voters: usize) -> Self {
+    pub(super) async fn from_voters(voters: usize) -> Self {
         Self::with(voters, |_| ()).await
     }
 
-    /// Like [`Cluster::of`], for tests in which the leader must stay until it hands over.
+    /// Like [`Cluster::from_voters`], for tests in which the leader must stay until it hands over.
     pub(super) async fn steady(voters: usize) -> Self {
         Self::with(voters, |options| options.raft.timing = STEADY).await
     }
 
-    /// Like [`Cluster::of`], with changed options.
+    /// Like [`Cluster::from_voters`], with changed options.
     pub(super) async fn with(voters: usize, change: impl Fn(&mut NodeOptions)) -> Self {
         let directories: Vec<_> = (0..voters).map(|_| tempfile::tempdir().unwrap()).collect();
         let addresses: Vec<_> = (0..voters).map(|_| free_address()).collect();
@@ -135,7 +135,7 @@ impl Cluster {
     pub(super) async fn start_with(&mut self, number: usize, change: impl Fn(&mut Environment)) {
         let options = self.options[number].clone();
         let mut environment =
-            Environment { clock: self.clocks[number].clone(), ..Environment::of_machine() };
+            Environment { clock: self.clocks[number].clone(), ..Environment::system() };
         change(&mut environment);
         let opened = Node::open(options, environment, RaftRuntimeChoice::Current).await;
         self.nodes[number] = Some(opened.unwrap());
@@ -175,7 +175,9 @@ impl Cluster {
     /// The numbers of the nodes that do not lead.
     pub(super) async fn followers(&self) -> Vec<usize> {
         let leader = self.leader().await;
-        (0..self.nodes.len()).filter(|it| *it != leader && self.nodes[*it].is_some()).collect()
+        (0..self.nodes.len())
+            .filter(|number| *number != leader && self.nodes[*number].is_some())
+            .collect()
     }
 
     /// Stops a node as an operator does.
@@ -186,7 +188,7 @@ impl Cluster {
     /// Ends a node without a farewell, as far as that is possible within one process.
     pub(super) async fn crash(&mut self, number: usize) {
         let node = self.nodes[number].take().expect("it runs");
-        stop::shut(node.node()).await;
+        stop::stop_immediately(node.node()).await;
     }
 
     /// Sets the wall clock of a node ahead of the machine's, ms.
@@ -204,7 +206,7 @@ impl Cluster {
     pub(super) async fn end(mut self) {
         for node in &mut self.nodes {
             if let Some(node) = node.take() {
-                stop::shut(node.node()).await;
+                stop::stop_immediately(node.node()).await;
             }
         }
     }
@@ -258,7 +260,7 @@ pub(super) async fn alone_on_own_threads(directory: &Path) -> Handle {
         has_cluster_key: false,
         is_closed: Arc::default(),
     };
-    let opened = Node::open(options, Environment::of_machine(), RaftRuntimeChoice::Own).await;
+    let opened = Node::open(options, Environment::system(), RaftRuntimeChoice::Own).await;
     opened.unwrap()
 }
 

@@ -76,7 +76,7 @@ async fn load_on_followers(cluster: &Cluster) -> (usize, Vec<Handle>, Load) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_see_no_error_when_the_leader_crashes() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::from_voters(3).await;
     let (leader, survivors, load) = load_on_followers(&cluster).await;
     cluster.crash(leader).await;
     advance(&survivors[0], 100).await;
@@ -96,9 +96,9 @@ async fn a_leader_that_stops_hands_over_and_nobody_notices() {
         }
         load.end().await;
     };
-    let mut told = JoinSet::new();
+    let mut reported = JoinSet::new();
     for survivor in survivors.clone() {
-        told.spawn(async move {
+        reported.spawn(async move {
             eventually("the change has its cause", async || {
                 survivor
                     .status()
@@ -112,7 +112,7 @@ async fn a_leader_that_stops_hands_over_and_nobody_notices() {
     cluster.stop(leader).await;
     advance(&survivors[0], 100).await;
     assert_each_exactly_once(&survivors[0], &load.end().await).await;
-    told.join_all().await;
+    reported.join_all().await;
     cluster.end().await;
 }
 
@@ -128,7 +128,7 @@ async fn a_leader_hands_over_to_one_that_is_there() {
         for follower in gone.map(|index| followers[index]) {
             cluster.crash(follower).await;
         }
-        assert!(cluster.node(leader).hand_over(TIMEOUT).await);
+        assert!(cluster.node(leader).transfer_leadership(TIMEOUT).await);
         submit(cluster.node(leader), add("b")).await;
         cluster.end().await;
     }
@@ -141,7 +141,7 @@ async fn a_leader_that_is_asked_to_hands_over_under_load() {
     let load = Load::on(cluster.running());
     let leader = cluster.leader().await;
     advance(cluster.node(leader), 100).await;
-    assert!(cluster.node(leader).hand_over(TIMEOUT).await);
+    assert!(cluster.node(leader).transfer_leadership(TIMEOUT).await);
     advance(cluster.node(leader), 100).await;
     assert_each_exactly_once(cluster.node(leader), &load.end().await).await;
     cluster.end().await;
@@ -149,7 +149,7 @@ async fn a_leader_that_is_asked_to_hands_over_under_load() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_crash_and_a_start_are_told_apart() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::from_voters(3).await;
     for node in cluster.running() {
         assert_eq!(node.status().changes.last().unwrap().cause, LeaderChangeCause::Start);
     }
@@ -165,7 +165,7 @@ async fn a_crash_and_a_start_are_told_apart() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn requests_without_a_leader_wait_for_the_next_one() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::from_voters(3).await;
     let [survivor, other] = cluster.followers().await[..] else { panic!("two followers") };
     let leader = cluster.leader().await;
     cluster.crash(leader).await;

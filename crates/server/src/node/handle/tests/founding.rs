@@ -29,7 +29,7 @@ impl EntryWriter for FailingLog {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_cluster_is_closed_although_its_first_entry_is_refused() {
     // Without a key, the node has founded an open cluster. This test founds it again.
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::from_voters(1).await;
     let (handle, node) = (cluster.node(0), cluster.node(0).node());
     let errors = vec![ProposeError::Unknown, ProposeError::NotLeader { leader: None }];
     let log = Arc::new(FailingLog(Mutex::new(errors), node.shared.replica.clone()));

@@ -103,12 +103,10 @@ async fn command_worker(cluster: &Cluster, name: &str) -> Gossip {
         keyring: None,
         seeds: vec![cluster.raft_options(0).advertise.clone()],
     };
-    let environment = MemberEnvironment {
-        runtime: RaftRuntimeChoice::Current,
-        ..MemberEnvironment::of_machine()
-    };
+    let environment =
+        MemberEnvironment { runtime: RaftRuntimeChoice::Current, ..MemberEnvironment::system() };
     let session = watch::channel(SESSION).1;
-    let gossip = Gossip::of_worker(options, session, [].into(), environment).await.unwrap();
+    let gossip = Gossip::for_worker(options, session, [].into(), environment).await.unwrap();
     for node in cluster.running() {
         eventually("the worker is alive", async || {
             count(node, MemberRole::Worker, MemberState::Alive) == 1
@@ -124,7 +122,7 @@ async fn command_worker(cluster: &Cluster, name: &str) -> Gossip {
 /// Sends one long-polling heartbeat of the worker `w`, and waits for its response.
 async fn long_poll(node: &Handle) {
     let watch = node.watch_leases(&worker("w"), Arc::default()).unwrap();
-    watch.news(TIMEOUT).await;
+    watch.next_update(TIMEOUT).await;
     watch.end();
 }
 
@@ -177,15 +175,15 @@ async fn a_silent_worker_loses_its_job_although_a_voter_is_down() {
 // Situation: a worker's heartbeat waits for a slow commit, so the worker has no reason to call again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_worker_that_waits_for_its_response_is_not_silent() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::from_voters(1).await;
     let (suspects, workers) = (&cluster.node(0).node().suspect_workers, [worker("w")]);
     let watch = cluster.node(0).watch_leases(&workers[0], Arc::default()).unwrap();
     suspects.listen_for(&workers);
-    assert_eq!(suspects.liveness_of(&workers).heard, [WorkerLiveness::Something]);
+    assert_eq!(suspects.liveness_of(&workers).liveness, [WorkerLiveness::Something]);
     watch.end();
     eventually("it is silent after its response", async || {
         suspects.listen_for(&workers);
-        suspects.liveness_of(&workers).heard == [WorkerLiveness::Nothing]
+        suspects.liveness_of(&workers).liveness == [WorkerLiveness::Nothing]
     })
     .await;
     cluster.end().await;

@@ -26,7 +26,7 @@ async fn an_idle_cluster_ends_an_expired_lease() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_delayed_job_wakes_a_waiter_when_it_is_due() {
-    let cluster = Cluster::of(3).await;
+    let cluster = Cluster::from_voters(3).await;
     let delay = Duration::from_millis(250);
     let later = NewJob { delay: Delay::For(250), ..new_job("later") };
     let added_at = Instant::now();
@@ -60,7 +60,7 @@ async fn a_cluster_without_deadlines_writes_nothing() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lease_survives_a_change_of_leader() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::from_voters(3).await;
     submit(cluster.node(0), add("a")).await;
     let token = claim_one(cluster.node(0), claim("w", "r"), NO_WAIT).await.token.0;
     let leader = cluster.leader().await;
@@ -69,7 +69,7 @@ async fn a_lease_survives_a_change_of_leader() {
     let completed = submit(node, complete("a", token)).await;
     assert!(matches!(
         completed.result,
-        Ok(CommandReply::Completed { once: CallEffect::First, .. })
+        Ok(CommandReply::Completed { effect: CallEffect::First, .. })
     ));
     assert_eq!(job(node, "a").await.unwrap().state, JobState::Completed);
     cluster.end().await;

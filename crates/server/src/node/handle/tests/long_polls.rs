@@ -35,7 +35,7 @@ fn poll_for_job(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_followers_long_poll_gets_a_job_added_elsewhere() {
-    let cluster = Cluster::of(3).await;
+    let cluster = Cluster::from_voters(3).await;
     let followers = cluster.followers().await;
     let polling = poll_for_job(cluster.node(followers[0]), "r");
     wait_for_claims(&cluster, 1).await;
@@ -113,7 +113,7 @@ async fn a_returning_follower_resends_the_claims_that_were_given_up() {
     wait_for_claims(&cluster, 1).await;
     leader.node().claims.received().cancel_all_of(peer);
     wait_for_claims(&cluster, 0).await;
-    leader.node().claims.received().give_up(peer);
+    leader.node().claims.received().suspend_peer(peer);
     wait_for_claims(&cluster, 1).await;
     submit(leader, add("a")).await;
     let granted = timeout(TIMEOUT, polling).await.unwrap().unwrap().unwrap();
@@ -144,21 +144,20 @@ async fn a_follower_asks_again_for_an_outcome_that_was_lost() {
 // command worker lives.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_the_node_that_a_worker_asked_has_heard_it() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::from_voters(3).await;
     let old = cluster.leader().await;
     let follower = (old + 1) % 3;
     let waiting = cluster.node(follower).clone();
     let claim = Claim { session: Some(7), ..claim("w", "r") };
     let polling = tokio::spawn(async move { waiting.claim(claim, TIMEOUT, HOLD).await });
     wait_for_claims(&cluster, 1).await;
-    let has_heard =
-        |number: usize| cluster.node(number).node().sessions.has_heard_of(&worker("w"), 7);
+    let has_heard = |number: usize| cluster.node(number).node().sessions.has_seen(&worker("w"), 7);
     assert!(has_heard(follower));
     assert!(!has_heard(old));
     cluster.crash(old).await;
     wait_for_claims(&cluster, 1).await;
     let third = (old + 2) % 3;
-    let has_heard = cluster.node(third).node().sessions.has_heard_of(&worker("w"), 7);
+    let has_heard = cluster.node(third).node().sessions.has_seen(&worker("w"), 7);
     assert!(!has_heard, "whoever leads now");
     polling.abort();
     cluster.end().await;
@@ -166,7 +165,7 @@ async fn only_the_node_that_a_worker_asked_has_heard_it() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_added_job_wakes_one_waiter_wherever_it_waits() {
-    let cluster = Cluster::of(3).await;
+    let cluster = Cluster::from_voters(3).await;
     let mut polls = JoinSet::new();
     for number in 0..3 {
         let node = cluster.node(number).clone();
@@ -186,7 +185,7 @@ async fn one_added_job_wakes_one_waiter_wherever_it_waits() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_long_poll_without_a_job_ends_with_its_wait() {
-    let cluster = Cluster::of(3).await;
+    let cluster = Cluster::from_voters(3).await;
     let wait = Duration::from_millis(200);
     for number in 0..3 {
         let asked_at = Instant::now();
@@ -201,7 +200,7 @@ async fn a_long_poll_without_a_job_ends_with_its_wait() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_caller_that_goes_away_frees_its_slot() {
-    let cluster = Cluster::of(3).await;
+    let cluster = Cluster::from_voters(3).await;
     for number in 0..3 {
         let polling = poll_for_job(cluster.node(number), "gone");
         wait_for_claims(&cluster, 1).await;
@@ -276,14 +275,14 @@ async fn a_named_claims_grant_is_kept_for_the_clients_repeat() {
 // the response yet, because the first attempt may still be granted a job. A later entry of the log decides.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_an_entry_tells_a_repeated_claim_of_nothing() {
-    let cluster = Cluster::of(3).await;
+    let cluster = Cluster::from_voters(3).await;
     let node = cluster.node(cluster.leader().await).node();
     let claim = claim("w", "r");
     let (reply, _answer) = oneshot::channel();
     let mut claimant = PendingClaim {
         caller: Caller::Client(CallerId::ANONYMOUS),
-        work: EncodedCommands::one(&Command::Claim(claim.clone())),
-        asked: Arc::new(claim.into()),
+        commands: EncodedCommands::one(&Command::Claim(claim.clone())),
+        claim: Arc::new(claim.into()),
         wait_until: Instant::now(),
         hold: HOLD,
         deadline: Instant::now() + HOLD,
@@ -294,9 +293,9 @@ async fn only_an_entry_tells_a_repeated_claim_of_nothing() {
         is_superseded: Arc::default(),
     };
     let mut retry = RetryState::default();
-    retry.note(AttemptError::Unknown).unwrap();
+    retry.record(AttemptError::Unknown).unwrap();
     let before = node.shared.replica.status_now().last_log_index;
-    let outcome = node.claims.claim_somewhere(&mut claimant, &mut retry).await.unwrap();
+    let outcome = node.claims.claim_at_current_leader(&mut claimant, &mut retry).await.unwrap();
     assert_eq!(grant_of(&outcome), None);
     assert!(node.shared.replica.status_now().last_log_index > before);
     cluster.end().await;
@@ -304,7 +303,7 @@ async fn only_an_entry_tells_a_repeated_claim_of_nothing() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_parked_claim_moves_on_to_the_next_leader() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::from_voters(3).await;
     let [first, second] = cluster.followers().await[..] else { panic!("two followers") };
     let polling = poll_for_job(cluster.node(first), "r");
     wait_for_claims(&cluster, 1).await;
@@ -320,7 +319,7 @@ async fn a_parked_claim_moves_on_to_the_next_leader() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn many_long_polls_at_one_follower_hold_up_nothing_else() {
-    let cluster = Cluster::of(3).await;
+    let cluster = Cluster::from_voters(3).await;
     let follower = cluster.node(cluster.followers().await[0]);
     // More claims than the requests that one connection between two nodes carries at a time.
     let mut polls = JoinSet::new();
@@ -344,7 +343,7 @@ async fn many_long_polls_at_one_follower_hold_up_nothing_else() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_long_poll_without_a_leader_ends_with_its_hold() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::from_voters(3).await;
     let [survivor, other] = cluster.followers().await[..] else { panic!("two followers") };
     let hold = Duration::from_millis(600);
     let polling = tokio::spawn({
@@ -362,7 +361,7 @@ async fn a_long_poll_without_a_leader_ends_with_its_hold() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stopping_node_answers_its_own_long_polls() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::from_voters(3).await;
     let leader = cluster.leader().await;
     let follower = cluster.followers().await[0];
     let at_leader = poll_for_job(cluster.node(leader), "own");
@@ -396,7 +395,7 @@ async fn a_node_that_leaves_serves_to_the_end() {
         // `leave` watches Raft itself, and another task publishes the status a moment later.
         let has_handed_over = async || cluster.leader().await != leaving;
         eventually("it has handed over, if it had to", has_handed_over).await;
-        assert!(node.is_leaving() && node.lets_wait());
+        assert!(node.is_leaving() && node.allows_long_polls());
         submit(&node, add("leaving")).await;
         let granted = timeout(TIMEOUT, polls.join_next()).await.unwrap().unwrap().unwrap();
         assert!(grant_of(&granted.unwrap()).is_some(), "its polls are still served");
@@ -426,7 +425,7 @@ async fn a_node_that_leaves_serves_to_the_end() {
 /// Both slots of a full queue become free before any claim takes a job. So two waiting claims must get a job each.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_free_slot_of_a_limited_queue_wakes_one_claim() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::from_voters(1).await;
     let node = cluster.node(0);
     let set = SetQueue { max_leased: Patch::Set(2), ..SetQueue::unchanged(queue("default")) };
     let request_id = RequestId::parse("limit").unwrap();
@@ -461,10 +460,10 @@ async fn the_oldest_waiting_claim_shares_the_entry_of_an_add() {
     let cluster = Cluster::steady(3).await;
     let leader = cluster.node(cluster.leader().await);
     let follower = cluster.node(cluster.followers().await[0]);
-    let version = || leader.shared().replica.look(|machine| machine.state().version());
+    let version = || leader.shared().replica.read_machine(|machine| machine.state().version());
     eventually("the leader has written its own entries", async || version() == state::VERSION)
         .await;
-    let applied = || leader.shared().replica.look_at_index(|_| ()).0;
+    let applied = || leader.shared().replica.read_machine_with_index(|_| ()).0;
     submit(leader, add("taken")).await;
     claim_one(leader, claim("w", "first"), TIMEOUT).await;
     let mut polls = Vec::new();
@@ -510,7 +509,9 @@ async fn a_claim_that_is_repeated_during_an_adds_entry_gets_its_job() {
     let (followers, disk) = (cluster.followers().await, raft::disk::HangingDisk::default());
     for &number in &followers {
         cluster.stop(number).await;
-        cluster.start_with(number, |it| it.raft.disk = Arc::new(disk.clone())).await;
+        cluster
+            .start_with(number, |environment| environment.raft.disk = Arc::new(disk.clone()))
+            .await;
         cluster.ready().await;
     }
     let leader = cluster.node(cluster.leader().await);

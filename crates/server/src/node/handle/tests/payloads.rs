@@ -25,7 +25,7 @@ fn payload(number: u64) -> Vec<u8> {
 async fn await_newest_version(cluster: &Cluster) {
     let node = cluster.node(cluster.leader().await);
     eventually("the log has the newest version", async || {
-        node.shared().replica.look(|machine| machine.state().version()) == state::VERSION
+        node.shared().replica.read_machine(|machine| machine.state().version()) == state::VERSION
     })
     .await;
 }
@@ -86,7 +86,7 @@ async fn a_replica_gets_the_payloads_with_a_snapshot() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_search_finds_text_in_long_payloads() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::from_voters(1).await;
     add_jobs(&cluster).await;
     let expected: [(&str, &[u64]); 3] =
         [("PAYLOAD 7", &[7]), ("payload 2x", &[]), ("ad 2", &[2, 20, 21, 22])];
@@ -102,7 +102,7 @@ async fn a_search_finds_text_in_long_payloads() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_can_follow_another_at_once() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::from_voters(1).await;
     add_jobs(&cluster).await;
     for _ in 0..100 {
         let backup = cluster.node(0).backup(Consistency::Stale, HOLD, DamagedPayloads::Refuse);
@@ -113,7 +113,7 @@ async fn a_backup_can_follow_another_at_once() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_has_the_payloads() {
-    let mut cluster = Cluster::of(1).await;
+    let mut cluster = Cluster::from_voters(1).await;
     add_jobs(&cluster).await;
     let backup = cluster.node(0).backup(Consistency::Stale, HOLD, DamagedPayloads::Refuse);
     let mut backup = backup.await.unwrap();
@@ -127,7 +127,7 @@ async fn a_backup_has_the_payloads() {
     fs::write(&file, bytes).unwrap();
     let options = cluster.raft_options(0);
     fs::remove_dir_all(&options.data_dir).unwrap();
-    let environment = Environment::of_machine().raft;
+    let environment = Environment::system().raft;
     let restored = restore(File::open(&file).unwrap(), options, environment, WallMs(1)).unwrap();
     assert_eq!(restored.jobs, JOBS);
     cluster.start(0).await;
@@ -148,7 +148,7 @@ async fn damage_unread(cluster: &Cluster, node: usize, number: u64) {
     for file in fs::read_dir(cluster.raft_options(node).data_dir.join("payloads")).unwrap() {
         let path = file.unwrap().path();
         let bytes = fs::read(&path).unwrap();
-        if let Some(at) = bytes.windows(start.len()).position(|it| it == start.as_bytes()) {
+        if let Some(at) = bytes.windows(start.len()).position(|byte| byte == start.as_bytes()) {
             let file = File::options().write(true).open(path).unwrap();
             return file.write_all_at(b"!", at as u64 + 100).unwrap();
         }
@@ -227,8 +227,11 @@ async fn a_damaged_payload_is_repaired_from_another_voter() {
     cluster.ready().await;
     // Nobody reads them here, so the nodes must find the damage themselves.
     for node in cluster.running() {
-        let (payloads, _) =
-            node.shared().replica.look(|machine| machine.state().stored_after(None, 100)).unwrap();
+        let (payloads, _) = node
+            .shared()
+            .replica
+            .read_machine(|machine| machine.state().stored_after(None, 100))
+            .unwrap();
         let dir = &cluster.raft_options(node.status().raft.me.label[1..].parse().unwrap()).data_dir;
         eventually("its files have all payloads", async || {
             let files = fs::read_dir(dir.join("payloads")).unwrap();
@@ -260,7 +263,7 @@ async fn without_a_good_copy_only_that_job_suffers() {
     let state = node.read(Consistency::Linearizable, HOLD, |state| state.outline(&job)).await;
     assert_eq!(state.unwrap().value.unwrap().state, JobState::Failed);
     assert_eq!(node.unrepaired_payloads(5).await, (0, vec![]), "a failed job blocks no backup");
-    let problem = node.troubles().remove(0);
+    let problem = node.problems().remove(0);
     assert_eq!(
         (problem.code.as_str(), &*problem.headline),
         ("payload_damaged", "The payload of job j0 is damaged")

@@ -15,7 +15,7 @@ async fn every_call_works_through_a_follower() {
     let follower = cluster.node(cluster.followers().await[0]);
     let added = submit(follower, add("a")).await;
     assert!(
-        matches!(&added.result, Ok(CommandReply::Added(jobs)) if jobs[0].once == CallEffect::First)
+        matches!(&added.result, Ok(CommandReply::Added(jobs)) if jobs[0].effect == CallEffect::First)
     );
     let grant = claim_one(follower, claim("w", "r1"), NO_WAIT).await;
     let token = grant.token.0;
@@ -27,7 +27,7 @@ async fn every_call_works_through_a_follower() {
     let completed = submit(follower, complete("a", token)).await;
     assert!(matches!(
         completed.result,
-        Ok(CommandReply::Completed { once: CallEffect::First, .. })
+        Ok(CommandReply::Completed { effect: CallEffect::First, .. })
     ));
     assert_eq!(job(follower, "a").await.unwrap().state, JobState::Completed);
     let nothing = follower.claim(claim("w", "r2"), NO_WAIT, HOLD).await.unwrap();
@@ -51,7 +51,7 @@ fn large(count: usize) -> Vec<NewJob> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_command_too_long_for_the_log_is_refused() {
-    let cluster = Cluster::of(3).await;
+    let cluster = Cluster::from_voters(3).await;
     for node in cluster.running() {
         let refused = node.submit(vec![Command::Add(Add { jobs: large(13) })], HOLD).await;
         let too_large = matches!(
@@ -90,28 +90,31 @@ async fn a_forwarded_claim_gets_what_one_answer_holds() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_claim_is_never_told_of_lost_jobs() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::from_voters(1).await;
     let node = cluster.node(0);
     submit(node, add("a")).await;
     // As if the node had retried while it was still releasing the job of its first attempt.
     let token = claim_one(node, claim("w", "r"), NO_WAIT).await.token;
-    let holding = samples::holding("a", token.0);
-    submit(node, Command::Release(Release { holding, delay_ms: 0 })).await;
+    let lease = samples::holding("a", token.0);
+    submit(node, Command::Release(Release { lease, delay_ms: 0 })).await;
     let again = claim_one(node, claim("w", "r"), NO_WAIT).await;
     assert_eq!(again.job, id("a"));
     assert!(again.token > token);
     submit(node, complete("a", again.token.0)).await;
     let nothing = node.claim(claim("w", "r"), NO_WAIT, HOLD).await.unwrap();
     assert_eq!(grant_of(&nothing), None);
-    let told = node.claim_named(claim("w", "r"), NO_WAIT, HOLD).await.unwrap();
-    assert!(matches!(&told.result, Ok(CommandReply::Claimed(jobs)) if jobs.len() == 1), "{told:?}");
+    let outcome = node.claim_named(claim("w", "r"), NO_WAIT, HOLD).await.unwrap();
+    assert!(
+        matches!(&outcome.result, Ok(CommandReply::Claimed(jobs)) if jobs.len() == 1),
+        "{outcome:?}"
+    );
     cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_followers_read_sees_the_latest_write() {
-    let cluster = Cluster::of(3).await;
+    let cluster = Cluster::from_voters(3).await;
     let followers = cluster.followers().await;
     let (writer, reader) = (cluster.node(followers[0]), cluster.node(followers[1]));
     for number in 0..50 {
@@ -127,7 +130,7 @@ async fn a_followers_read_sees_the_latest_write() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replicas_that_applied_the_same_say_the_same() {
-    let cluster = Cluster::of(3).await;
+    let cluster = Cluster::from_voters(3).await;
     for number in 0..30 {
         submit(cluster.node(number % 3), add(&format!("j{number}"))).await;
     }
@@ -148,7 +151,7 @@ async fn replicas_that_applied_the_same_say_the_same() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_hash_is_that_of_the_applied_index_beside_it() {
-    let cluster = Cluster::of(3).await;
+    let cluster = Cluster::from_voters(3).await;
     let mut hashes = std::collections::BTreeMap::new();
     for number in 0..200 {
         submit(cluster.node(number % 3), add(&format!("j{number}"))).await;
@@ -171,7 +174,7 @@ async fn nobody_leads(survivor: &Handle) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_request_without_a_quorum_is_certainly_not_applied() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::from_voters(3).await;
     let [survivor, other] = cluster.followers().await[..] else { panic!("two followers") };
     let leader = cluster.leader().await;
     cluster.crash(other).await;
@@ -220,7 +223,7 @@ async fn overload_refuses_adds_before_proposing_and_lets_heartbeats_pass() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stopped_node_refuses_and_a_reopened_one_knows_all() {
-    let mut cluster = Cluster::of(1).await;
+    let mut cluster = Cluster::from_voters(1).await;
     submit(cluster.node(0), add("a")).await;
     cluster.node(0).snapshot().await.unwrap();
     submit(cluster.node(0), add("b")).await;
@@ -268,7 +271,7 @@ async fn a_replica_catches_up_from_a_snapshot() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_unreadable_entry_stops_the_node() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::from_voters(1).await;
     let node = cluster.node(0);
     let failing = tokio::spawn({
         let node = node.clone();
@@ -305,7 +308,7 @@ async fn raft_has_its_own_threads_and_leaves_none_behind() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_jobs_end_is_noticed_on_every_replica() {
-    let cluster = Cluster::of(3).await;
+    let cluster = Cluster::from_voters(3).await;
     let followers = cluster.followers().await;
     let (watching, ending) = (cluster.node(followers[0]), cluster.node(followers[1]));
     submit(watching, add("a")).await;
@@ -326,7 +329,7 @@ async fn a_jobs_end_is_noticed_on_every_replica() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fresh_ids_are_unique_and_grow_with_time() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::from_voters(1).await;
     let ids: BTreeSet<_> = (0..100).map(|_| cluster.node(0).fresh_id()).collect();
     assert_eq!(ids.len(), 100);
     assert!(ids.iter().all(|fresh| JobId::parse(fresh).is_ok() && fresh.len() == 26));
@@ -361,7 +364,7 @@ async fn a_leader_carries_out_a_request_without_hold() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_request_without_hold_is_refused_without_a_leader() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::from_voters(3).await;
     let [survivor, other] = cluster.followers().await[..] else { panic!("two followers") };
     let leader = cluster.leader().await;
     // The other follower ends first: the survivor can't be elected alone, so it never proposes.
@@ -377,7 +380,7 @@ async fn a_request_without_hold_is_refused_without_a_leader() {
 /// As in the simulation, no part may block the only thread, which all parts share.
 #[tokio::test]
 async fn three_nodes_share_one_thread() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::from_voters(3).await;
     for number in 0..3 {
         submit(cluster.node(number), add(&format!("j{number}"))).await;
     }
@@ -401,7 +404,7 @@ const LIFE_BYTES: u64 = 787;
 #[ignore = "slow"]
 async fn a_command_costs_the_log_one_sync() {
     const JOBS: u64 = 100;
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::from_voters(1).await;
     let node = cluster.node(0);
     let before = node.metrics().log;
     for number in 0..JOBS {

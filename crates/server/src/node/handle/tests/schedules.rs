@@ -11,10 +11,10 @@ fn due(name: &str, times: Recurrence) -> Command {
     with_next_run(name, times, 1)
 }
 
-fn with_next_run(name: &str, times: Recurrence, next_ms: u64) -> Command {
+fn with_next_run(name: &str, recurrence: Recurrence, next_ms: u64) -> Command {
     let set = SetSchedule {
         schedule: ScheduleName::parse(name).unwrap(),
-        times,
+        recurrence,
         job: new_job(name),
         conditions: Conditions::default(),
         missed: MissedRunPolicy::Last,
@@ -33,7 +33,7 @@ async fn a_schedule_in_an_unknown_time_zone_pauses_alone() {
     let log = tempfile::NamedTempFile::new().unwrap();
     let subscriber = tracing_subscriber::fmt().with_writer(log.reopen().unwrap()).finish();
     let _logging = tracing::subscriber::set_default(subscriber);
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::from_voters(1).await;
     let node = cluster.node(0);
     let follows = async || node.log_version().in_force == state::VERSION;
     eventually("it follows the newest version", follows).await;
@@ -54,7 +54,7 @@ async fn a_schedule_in_an_unknown_time_zone_pauses_alone() {
 
 #[tokio::test]
 async fn a_schedule_recovers_from_a_next_run_that_a_wrong_clock_has_set() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::from_voters(1).await;
     let node = cluster.node(0);
     let tomorrow_ms = node.wall_ms() + 86_400_000;
     submit(node, with_next_run("often", Recurrence::Every(20), tomorrow_ms)).await.result.unwrap();

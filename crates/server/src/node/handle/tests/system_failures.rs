@@ -49,7 +49,8 @@ async fn every_node_names_the_server_whose_resolver_fails() {
     cluster.stop(broken).await;
     cluster.start_with(broken, |environment| environment.raft.net = Arc::new(NoDnsNet)).await;
     for node in cluster.running() {
-        let problem = || node.troubles().into_iter().find(|it| it.code == ProblemCode::DnsFailing);
+        let problem =
+            || node.problems().into_iter().find(|problem| problem.code == ProblemCode::DnsFailing);
         eventually("the problem", async || problem().is_some()).await;
         let problem = problem().unwrap();
         assert!(problem.text.contains("can't resolve localhost (try again)"), "{}", problem.text);

@@ -22,7 +22,7 @@ const HOUR_MS: u64 = 3_600_000;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_cluster_has_the_newest_version_before_its_first_job() {
-    let cluster = Cluster::of(3).await;
+    let cluster = Cluster::from_voters(3).await;
     let leader = cluster.node(cluster.leader().await);
     submit(leader, add("a")).await;
     assert_eq!(leader.log_version().in_force, state::VERSION);
@@ -68,7 +68,8 @@ async fn an_outdated_log_takes_no_command_until_its_switch() {
     let is_held = Arc::new(AtomicBool::new(true));
     let cluster = outdated(1, &is_held).await;
     let node = cluster.node(0);
-    let is_reported = || node.troubles().iter().any(|it| it.code == ProblemCode::LogOutdated);
+    let is_reported =
+        || node.problems().iter().any(|problem| problem.code == ProblemCode::LogOutdated);
 
     let refused = node.submit(vec![add("early")], Duration::from_millis(50)).await;
     assert!(matches!(refused, Err(Unavailable::NotApplied(_))), "{refused:?}");
@@ -131,7 +132,7 @@ async fn a_second_leader_makes_up_for_the_stop_before_a_switch() {
 // The same, if the whole cluster stops for an hour.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_delay_ends_while_all_are_stopped_and_no_lease_does() {
-    let mut cluster = Cluster::of(1).await;
+    let mut cluster = Cluster::from_voters(1).await;
     for command in lease_and_delay() {
         submit(cluster.node(0), command).await;
     }
@@ -156,7 +157,7 @@ async fn outdated(nodes: usize, is_held: &Arc<AtomicBool>) -> Cluster {
     let recorded = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/released/log-version-1");
     let backup = File::open(recorded.join("queue.backup")).unwrap();
     let now = WallMs(MachineClock::start().wall_ms());
-    restore(backup, options, crate::node::Environment::of_machine().raft, now).unwrap();
+    restore(backup, options, crate::node::Environment::system().raft, now).unwrap();
 
     for number in 0..nodes {
         cluster.start(number).await;
@@ -169,7 +170,7 @@ async fn outdated(nodes: usize, is_held: &Arc<AtomicBool>) -> Cluster {
 /// Writes [`lease_and_delay`] to the log, as an old release would.
 async fn append_lease_and_delay(leader: &Handle) {
     let replica = &leader.shared().replica;
-    let clock = replica.look(|machine| machine.state().clock());
+    let clock = replica.read_machine(|machine| machine.state().clock());
     let stamp = Stamp { clock, wall: WallMs(MachineClock::start().wall_ms()) };
     let commands = lease_and_delay().map(|command| codec::encode_command(&command));
     replica.propose(codec::encode_entry(stamp, commands.iter())).await.unwrap();

@@ -91,7 +91,7 @@ impl DiskUsage {
     pub(super) fn measure(&self, measure: impl Fn() -> io::Result<u64>) -> io::Result<()> {
         let (before, had_deleted) = (self.grown_bytes.load(Relaxed), self.has_deleted());
         let mut free_bytes = measure()?;
-        if had_deleted && !self.is_plenty(free_bytes) {
+        if had_deleted && !self.is_ample(free_bytes) {
             self.free_deleted();
             free_bytes = measure()?;
         }
@@ -184,7 +184,7 @@ impl Disk for UsageTrackingDisk {
 
     fn remove(&self, path: &Path) -> io::Result<()> {
         if !self.lengths().contains_key(path)
-            && self.disk.list(path.parent().unwrap_or(path))?.iter().any(|it| it == path)
+            && self.disk.list(path.parent().unwrap_or(path))?.iter().any(|item| item == path)
         {
             // An earlier process left this file. Its space is needed before the next measurement.
             drop(self.open(path));

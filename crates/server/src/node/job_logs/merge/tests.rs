@@ -54,20 +54,20 @@ proptest! {
         let range = |&(start, length): &(usize, usize)| {
             text.floor_char_boundary(start) as u64..text.floor_char_boundary(start + length) as u64
         };
-        let copies: Vec<_> = parts.iter().map(|(token, it)| stored(*token, it.iter().map(range).collect())).collect();
+        let copies: Vec<_> = parts.iter().map(|(token, part)| stored(*token, part.iter().map(range).collect())).collect();
         // The model: for each byte up to an attempt's last, its value if any copy has it.
         let mut expected = Vec::new();
         for token in (1..4).map(Token) {
-            let ranges = || copies.iter().filter(|it| it.header.token == token).flat_map(|it| &it.ranges);
-            let byte = |at| ranges().any(|it| it.contains(&at)).then(|| text.as_bytes()[index(at)]);
-            expected.extend((0..ranges().map(|it| it.end).max().unwrap_or(0)).map(|at| (token, at, byte(at))));
+            let ranges = || copies.iter().filter(|stored_log| stored_log.header.token == token).flat_map(|stored_log| &stored_log.ranges);
+            let byte = |at| ranges().any(|range| range.contains(&at)).then(|| text.as_bytes()[index(at)]);
+            expected.extend((0..ranges().map(|ranges| ranges.end).max().unwrap_or(0)).map(|at| (token, at, byte(at))));
         }
         let left_out = tail.and_then(|tail| (0..expected.len()).rev().filter(|at| expected[*at].2.is_some()).nth(index(tail)));
         expected.drain(..left_out.map_or(0, |at| at + 1));
-        expected.drain(..expected.iter().take_while(|it| it.2.is_some_and(is_continuation)).count());
+        expected.drain(..expected.iter().take_while(|entry| entry.2.is_some_and(is_continuation)).count());
 
         let LogPage { pieces, gaps, next } = page(&text, &copies, None, tail.map_or(PageStart::Offset(0), PageStart::Tail));
-        let bytes = pieces.iter().flat_map(|(token, offset, text)| (*offset..).zip(text.bytes()).map(|(at, it)| (*token, at, Some(it))));
+        let bytes = pieces.iter().flat_map(|(token, offset, text)| (*offset..).zip(text.bytes()).map(|(at, byte)| (*token, at, Some(byte))));
         let mut found: Vec<_> = bytes.chain(gaps.into_iter().flat_map(|(token, gap)| gap.map(move |at| (token, at, None)))).collect();
         found.sort_unstable();
         prop_assert_eq!((found, next), (expected, None));
@@ -83,7 +83,7 @@ fn pages_have_whole_characters_and_continue_into_the_next_attempt() {
     while let Some((token, offset)) = next {
         let page = page(&text, &copies, Some(token), PageStart::Offset(offset));
         assert!(page.pieces.iter().all(|(.., text)| !text.contains('?')));
-        pages.push((page.pieces.iter().map(|it| it.2.len()).sum::<usize>(), page.gaps));
+        pages.push((page.pieces.iter().map(|entry| entry.2.len()).sum::<usize>(), page.gaps));
         next = page.next;
     }
     let gaps = vec![(Token(2), 0..3), (Token(2), 6..9)];

@@ -42,7 +42,7 @@ impl Archive for HungArchive {
 async fn a_hanging_disk_takes_no_more_than_four_threads() {
     let hung = Arc::new(HungArchive::default());
     let archive: Arc<dyn Archive> = hung.clone();
-    let reads = Arc::new(ArchiveReads::of(archive));
+    let reads = Arc::new(ArchiveReads::from_archive(archive));
     let find = |archive: &dyn Archive| archive.find(&samples::id("a"));
     let mut callers = tokio::task::JoinSet::new();
     for _ in 0..3 * READS_MAX {
@@ -68,17 +68,17 @@ async fn a_hanging_disk_takes_no_more_than_four_threads() {
 
 #[tokio::test]
 async fn an_archive_that_panics_is_unavailable_to_its_reader_alone() {
-    let reads = ArchiveReads::of(Arc::new(HungArchive::default()));
-    let asked = reads.read(|archive| archive.history(&ArchiveQuery::default())).await;
-    assert!(asked.unwrap_err().0.contains("panicked"));
+    let reads = ArchiveReads::from_archive(Arc::new(HungArchive::default()));
+    let jobs = reads.read(|archive| archive.history(&ArchiveQuery::default())).await;
+    assert!(jobs.unwrap_err().0.contains("panicked"));
     assert_eq!(reads.permits.available_permits(), READS_MAX);
 }
 
 #[tokio::test]
 async fn a_node_without_an_archive_asks_nobody() {
-    let reads = ArchiveReads::of(Arc::new(NoArchive));
-    let asked = reads.read(|_| -> Result<(), _> { panic!("it was asked") }).await;
-    assert_eq!(asked, Err(ArchiveUnavailable("this node keeps no archive".to_owned())));
+    let reads = ArchiveReads::from_archive(Arc::new(NoArchive));
+    let requested = reads.read(|_| -> Result<(), _> { panic!("it was asked") }).await;
+    assert_eq!(requested, Err(ArchiveUnavailable("this node keeps no archive".to_owned())));
 }
 
 #[test]

@@ -60,10 +60,10 @@ fn apply(machine: &mut Machine, clock: u64, commands: Vec<Command>) -> Vec<Outco
 async fn an_entry_wakes_those_who_wait_for_its_jobs() {
     let (observers, waiting, _) = observed(Arc::new(NoArchive));
     let mut machine = machine(Arc::clone(&observers));
-    let mut place = waiting.join(&claim("w", "r").into()).unwrap();
-    place.start_waiting();
+    let mut waiter = waiting.join(&claim("w", "r").into()).unwrap();
+    waiter.start_waiting();
     apply(&mut machine, 1, vec![samples::add("a")]);
-    place.woken().await;
+    waiter.woken().await;
     let watch = observers.job_ends().watch(&samples::id("a"), 1).unwrap();
     assert!(!machine.has_ended(&samples::id("a")));
     let granted = apply(&mut machine, 2, vec![Command::Claim(claim("w", "r"))]);
@@ -133,7 +133,7 @@ fn statistics_come_with_a_snapshot() {
     let mut machine = machine(observed(Arc::new(NoArchive)).0);
     work(&mut machine, 1, "before-the-switch");
     assert_eq!(*copy(&machine).statistics(), Statistics::default());
-    apply(&mut machine, 3, vec![Command::Switch(state::Version(state::VERSION))]);
+    apply(&mut machine, 3, vec![Command::SwitchVersion(state::Version(state::VERSION))]);
     work(&mut machine, 4, "a");
     let mut joined = copy(&machine);
     work(&mut machine, 6, "b");
@@ -147,10 +147,10 @@ fn statistics_come_with_a_snapshot() {
 #[test]
 fn a_stand_in_reports_how_far_the_old_state_had_come() {
     let mut machine = machine(observed(Arc::new(NoArchive)).0);
-    apply(&mut machine, 1, vec![Command::Switch(state::Version(state::VERSION))]);
+    apply(&mut machine, 1, vec![Command::SwitchVersion(state::Version(state::VERSION))]);
     apply(&mut machine, 2, vec![samples::add("a")]);
-    let (stand_in, old) = (machine.stand_in(), machine.state());
-    assert!(stand_in.whole().is_none());
+    let (stand_in, old) = (machine.placeholder(), machine.state());
+    assert!(stand_in.loaded_state().is_none());
     let reported = (stand_in.rev(), stand_in.hash(), stand_in.version());
     assert_eq!(reported, (old.rev(), old.hash(), state::VERSION));
 }

@@ -40,7 +40,7 @@ impl PayloadStore {
     ///
     /// # Errors
     /// `StorageFull` if the disk has no space for the newest payloads, and the disk's other errors.
-    pub(crate) fn settle(
+    pub(crate) fn persist_frozen(
         &self,
         image: &StateImage,
         snapshot_bytes: u64,
@@ -192,7 +192,7 @@ impl PayloadStore {
     /// Deletes the files that no snapshot lists any more, after the snapshot was kept.
     pub(crate) fn on_kept(&self, settled: &CompactedFiles) {
         let is_outdated = |file: &Arc<PayloadFile>| {
-            settled.outdated.iter().any(|it| it.number() == file.number())
+            settled.outdated.iter().any(|payload_file| payload_file.number() == file.number())
         };
         Arc::make_mut(&mut *self.files_mut()).retain(|file| !is_outdated(file));
         for file in &settled.outdated {

@@ -28,7 +28,7 @@ struct DamagedPayload {
     /// The job that has it, once no voter could send a good copy.
     job: Option<JobId>,
     /// The right bytes, if a client has sent them again.
-    spare: Option<Bytes>,
+    resent_bytes: Option<Bytes>,
 }
 
 /// The payloads that may be damaged.
@@ -50,7 +50,7 @@ impl SuspectPayloads {
 }
 
 impl PayloadStore {
-    pub(super) fn note_damage(
+    pub(super) fn record_damage(
         &self,
         file: &PayloadFile,
         payload: &StoredPayload,
@@ -63,9 +63,10 @@ impl PayloadStore {
         if damage.payloads.is_empty() {
             tracing::warn!(path = %file.path().display(), %error, "cannot read a payload");
         }
-        damage
-            .payloads
-            .insert(payload.rev, DamagedPayload { payload: *payload, job: None, spare: None });
+        damage.payloads.insert(
+            payload.rev,
+            DamagedPayload { payload: *payload, job: None, resent_bytes: None },
+        );
         drop(damage);
         self.suspect(file);
     }
@@ -96,16 +97,19 @@ impl PayloadStore {
             return Err(io::ErrorKind::StorageFull.into());
         }
         for file in self.files().iter().filter(|file| file.has(payload)) {
-            file.write_anew(payload, bytes).inspect_err(|error| self.folder.fail(error))?;
+            file.rewrite_payload(payload, bytes).inspect_err(|error| self.folder.fail(error))?;
         }
         self.forget_damage(payload.rev);
         Ok(())
     }
 
     /// Notes that this job's payload has no good copy. Returns whether that is new.
-    pub(crate) fn note_unrepaired(&self, rev: Rev, job: &JobId) -> bool {
+    pub(crate) fn record_unrepaired(&self, rev: Rev, job: &JobId) -> bool {
         let mut damage = self.damage();
-        damage.payloads.get_mut(&rev).is_some_and(|it| it.job.replace(job.clone()).is_none())
+        damage
+            .payloads
+            .get_mut(&rev)
+            .is_some_and(|damaged_payload| damaged_payload.job.replace(job.clone()).is_none())
     }
 
     /// Forgets the damage of a payload that can be read again, or that no job has any more.
@@ -127,12 +131,12 @@ impl PayloadStore {
 
     /// Empties all files, because a newer state is about to replace this one and the disk has no space for both. If this state goes on
     /// after all, its payloads are damaged, and are repaired like any others. Blocks on the disk.
-    pub(crate) fn shed(&self) -> io::Result<()> {
+    pub(crate) fn empty_files(&self) -> io::Result<()> {
         let mut last = self.last();
         last.sync().inspect_err(|error| self.folder.fail(error))?;
         last.file = None;
         *self.damage() = DamageRecord { is_shed: true, ..DamageRecord::default() };
-        self.files().iter().try_for_each(|file| file.shed())
+        self.files().iter().try_for_each(|file| file.free_space())
     }
 
     /// Prepares for an entry. Keeps the bytes of damaged payloads that it brings again, because to the rules such a change changes
@@ -147,16 +151,20 @@ impl PayloadStore {
             return;
         }
         for bytes in entry.commands.iter().filter_map(changed_payload) {
-            for damaged in damage.payloads.values_mut().filter(|it| it.payload.is_of(bytes)) {
-                damaged.spare = Some(bytes.clone());
+            for damaged in damage
+                .payloads
+                .values_mut()
+                .filter(|damaged_payload| damaged_payload.payload.is_of(bytes))
+            {
+                damaged.resent_bytes = Some(bytes.clone());
             }
             self.folder.damaged.notify_one();
         }
     }
 
     /// The right bytes of a damaged payload, if a client has sent them again.
-    pub(crate) fn spare(&self, rev: Rev) -> Option<Bytes> {
-        self.damage().payloads.get(&rev)?.spare.clone()
+    pub(crate) fn resent_bytes(&self, rev: Rev) -> Option<Bytes> {
+        self.damage().payloads.get(&rev)?.resent_bytes.clone()
     }
 
     fn damage(&self) -> MutexGuard<'_, DamageRecord> {
@@ -168,7 +176,7 @@ impl PayloadStore {
 fn changed_payload(command: &Command) -> Option<&Bytes> {
     let change = match &command.operation()?.action {
         Action::ChangeJob(one) => &one.change,
-        Action::OnJobs(on) => match &on.action {
+        Action::Bulk(on) => match &on.action {
             BulkAction::Change(change) => change,
             BulkAction::Retry
             | BulkAction::RetryIgnoringDependencies
@@ -178,5 +186,5 @@ fn changed_payload(command: &Command) -> Option<&Bytes> {
         },
         _ => return None,
     };
-    change.payload.as_ref()?.bytes.here()
+    change.payload.as_ref()?.bytes.inline_bytes()
 }

@@ -26,14 +26,14 @@ pub(crate) struct PayloadFile {
     number: u64,
     path: PathBuf,
     file: Box<dyn File>,
-    places: RwLock<PayloadOffsets>,
+    offsets: RwLock<PayloadOffsets>,
 }
 
 /// A file and the offsets of its payloads, as a snapshot lists them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct FileManifestEntry {
     number: u64,
-    places: PayloadOffsets,
+    offsets: PayloadOffsets,
 }
 
 /// The offsets of payloads in a file.
@@ -50,7 +50,7 @@ struct PayloadOffsets {
 impl FileManifestEntry {
     /// The path of the file in `dir` and the offset of the payload, if the file has it.
     pub(crate) fn locate(&self, dir: &Path, payload: &StoredPayload) -> Option<(PathBuf, u64)> {
-        let offset = self.places.offset_of(payload.rev)?;
+        let offset = self.offsets.offset_of(payload.rev)?;
         Some((path_of(dir, self.number), offset.into()))
     }
 }
@@ -62,7 +62,7 @@ impl PayloadFile {
         let file = disk.open(&path)?;
         // A removed file with this name may have come back after a power cut.
         file.set_len(0)?;
-        Ok(Self { number, path, file, places: RwLock::default() })
+        Ok(Self { number, path, file, offsets: RwLock::default() })
     }
 
     /// Opens a file that a snapshot lists, and removes the payloads that came later: the log adds them again. Also returns whether
@@ -72,17 +72,17 @@ impl PayloadFile {
         dir: &Path,
         listed: FileManifestEntry,
     ) -> io::Result<(Self, bool)> {
-        let FileManifestEntry { number, places } = listed;
+        let FileManifestEntry { number, offsets } = listed;
         let path = path_of(dir, number);
         let named = |error: io::Error| {
             io::Error::new(error.kind(), format!("cannot open {}: {error}", path.display()))
         };
         let file = disk.open(&path).map_err(named)?;
-        let is_whole = file.len().map_err(named)? >= places.len.into();
+        let is_whole = file.len().map_err(named)? >= offsets.len.into();
         if is_whole {
-            file.set_len(places.len.into()).map_err(named)?;
+            file.set_len(offsets.len.into()).map_err(named)?;
         }
-        Ok((Self { number, path, file, places: RwLock::new(places) }, is_whole))
+        Ok((Self { number, path, file, offsets: RwLock::new(offsets) }, is_whole))
     }
 
     /// The file's number. Later files have higher numbers.
@@ -96,7 +96,7 @@ impl PayloadFile {
 
     /// The length of the file, bytes.
     pub(super) fn len(&self) -> u64 {
-        self.places().len.into()
+        self.offsets().len.into()
     }
 
     /// Whether a write that failed may have left bytes behind its last payload. Blocks on the disk.
@@ -106,12 +106,12 @@ impl PayloadFile {
 
     /// The number of its payloads.
     pub(super) fn count(&self) -> u64 {
-        self.places().revs.len() as u64
+        self.offsets().revs.len() as u64
     }
 
     /// The highest revision of its payloads.
     pub(super) fn last_rev(&self) -> Rev {
-        self.places().revs.last().copied().unwrap_or_default()
+        self.offsets().revs.last().copied().unwrap_or_default()
     }
 
     /// Adds payloads at the end, without syncing them. Returns their length, bytes.
@@ -121,25 +121,25 @@ impl PayloadFile {
         {
             let bytes: Cow<'_, [u8]> = match run {
                 [(_, alone)] => Cow::Borrowed(&alone[..]),
-                _ => Cow::Owned(run.iter().map(|it| &it.1[..]).collect::<Vec<_>>().concat()),
+                _ => Cow::Owned(run.iter().map(|entry| &entry.1[..]).collect::<Vec<_>>().concat()),
             };
             self.file.write_at(&bytes, start + written)?;
             written += bytes.len() as u64;
         }
-        let mut places = self.places.write().expect(UNPOISONED);
+        let mut locations = self.offsets.write().expect(UNPOISONED);
         for (rev, payload) in payloads {
-            places.add(*rev, payload.len());
+            locations.add(*rev, payload.len());
         }
         Ok(written)
     }
 
     /// Frees the space of all its payloads, but remembers their offsets.
-    pub(super) fn shed(&self) -> io::Result<()> {
+    pub(super) fn free_space(&self) -> io::Result<()> {
         self.file.set_len(0)
     }
 
     /// Writes the bytes of one of its payloads again, durably.
-    pub(super) fn write_anew(&self, payload: &StoredPayload, bytes: &[u8]) -> io::Result<()> {
+    pub(super) fn rewrite_payload(&self, payload: &StoredPayload, bytes: &[u8]) -> io::Result<()> {
         self.file.write_at(bytes, self.offset_of(payload)?)?;
         self.sync()
     }
@@ -151,7 +151,7 @@ impl PayloadFile {
 
     /// Whether the file has this payload.
     pub(super) fn has(&self, payload: &StoredPayload) -> bool {
-        self.places().offset_of(payload.rev).is_some()
+        self.offsets().offset_of(payload.rev).is_some()
     }
 
     /// Reads one of its payloads. Fails with `InvalidData` if the bytes are wrong or gone.
@@ -171,17 +171,17 @@ impl PayloadFile {
     }
 
     fn offset_of(&self, payload: &StoredPayload) -> io::Result<u64> {
-        Ok(self.places().offset_of(payload.rev).ok_or(io::ErrorKind::NotFound)?.into())
+        Ok(self.offsets().offset_of(payload.rev).ok_or(io::ErrorKind::NotFound)?.into())
     }
 
     /// Lists the payloads up to this revision. `None` if there are none.
     pub(super) fn listed(&self, last: Rev) -> Option<FileManifestEntry> {
-        let places = self.places().up_to(last);
-        (!places.revs.is_empty()).then_some(FileManifestEntry { number: self.number, places })
+        let offsets = self.offsets().up_to(last);
+        (!offsets.revs.is_empty()).then_some(FileManifestEntry { number: self.number, offsets })
     }
 
-    fn places(&self) -> RwLockReadGuard<'_, PayloadOffsets> {
-        self.places.read().expect(UNPOISONED)
+    fn offsets(&self) -> RwLockReadGuard<'_, PayloadOffsets> {
+        self.offsets.read().expect(UNPOISONED)
     }
 }
 

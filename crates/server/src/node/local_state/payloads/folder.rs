@@ -55,7 +55,7 @@ impl fmt::Debug for PayloadFolder {
 
 impl PayloadFolder {
     /// The folder of a replica with these options. It is created with its first file.
-    pub(crate) fn of(disk: Arc<dyn Disk>, options: &raft::Options) -> Arc<Self> {
+    pub(crate) fn build(disk: Arc<dyn Disk>, options: &raft::Options) -> Arc<Self> {
         let dir = options.data_dir.join(FOLDER_NAME);
         Self::new(disk, dir, 4 * options.segment_bytes, options.in_flight_bytes)
     }

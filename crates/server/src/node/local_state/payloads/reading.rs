@@ -47,7 +47,7 @@ impl PayloadStore {
         let find = |files: &Files| files.iter().rfind(|file| file.has(payload)).cloned();
         // It may have left the memory for a newer file meanwhile.
         let file = find(files).or_else(|| find(&self.files())).ok_or(io::ErrorKind::NotFound)?;
-        file.read(payload).inspect_err(|error| self.note_damage(&file, payload, error))
+        file.read(payload).inspect_err(|error| self.record_damage(&file, payload, error))
     }
 
     /// Returns a function that reads the payloads that are in files now, as long as the function exists. That function blocks on the
@@ -121,13 +121,17 @@ impl PayloadStore {
 
     /// Loads truncated payloads, which can't be checked. Those that can't be read stay as they are.
     pub(crate) async fn fill_truncated(self: &Arc<Self>, mut payloads: Vec<&mut PayloadBytes>) {
-        payloads.retain(|payload| payload.stored().is_some_and(|it| !it.is_lost()));
-        let stored: Vec<_> = payloads.iter().filter_map(|it| it.stored().copied()).collect();
+        payloads.retain(|payload| {
+            payload.stored().is_some_and(|stored_payload| !stored_payload.is_lost())
+        });
+        let stored: Vec<_> =
+            payloads.iter().filter_map(|payload_bytes| payload_bytes.stored().copied()).collect();
         if stored.is_empty() {
             return;
         }
-        let read =
-            move |store: &Self| Ok(stored.iter().map(|it| store.read_truncated(it)).collect());
+        let read = move |store: &Self| {
+            Ok(stored.iter().map(|stored_payload| store.read_truncated(stored_payload)).collect())
+        };
         let read: Vec<_> = self.on_thread(read).await.unwrap_or_default();
         for (payload, bytes) in payloads.into_iter().zip(read) {
             if let Some(bytes) = bytes {

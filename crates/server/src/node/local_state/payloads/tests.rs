@@ -36,7 +36,7 @@ impl Node {
         let store = store_on(&disk);
         let mut node =
             Self { disk, state: State::default(), store, snapshot: Vec::new(), clock: 1 };
-        node.apply(Command::Switch(Version(5)));
+        node.apply(Command::SwitchVersion(Version(5)));
         node
     }
 
@@ -72,7 +72,7 @@ impl Node {
     /// Writes a snapshot, but doesn't keep it yet.
     fn write(&mut self) -> (CompactedFiles, Vec<u8>) {
         let image = self.state.freeze();
-        let settled = self.store.settle(&image, 0).unwrap();
+        let settled = self.store.persist_frozen(&image, 0).unwrap();
         let mut snapshot = Vec::new();
         snapshot::write(
             &image,
@@ -269,7 +269,7 @@ fn a_damaged_payload_is_noted_and_repaired_in_place() {
     let stored: Vec<_> = node.state.freeze().stored_payloads().collect();
     let suspects = node.store.take_suspects();
     assert_eq!(
-        stored.iter().map(|it| suspects.has(it)).collect::<Vec<_>>(),
+        stored.iter().map(|stored_payload| suspects.has(stored_payload)).collect::<Vec<_>>(),
         [true, true, true, false]
     );
     node.store.repair(&stored[0], &payload("a")).unwrap();
@@ -349,7 +349,7 @@ fn a_snapshot_with_an_unreadable_payload_has_no_length() {
     node.add(&["a", "b"]);
     node.snapshot();
     node.restart();
-    node.store.shed().unwrap();
+    node.store.empty_files().unwrap();
     let maker = snapshot::Exporter { bytes_of: Arc::new(node.store.reader()), unrepaired: None };
     let error = maker.length(&mut &node.snapshot[..]).unwrap_err();
     assert_eq!(error.kind(), io::ErrorKind::InvalidData);
@@ -361,7 +361,7 @@ fn emptied_files_stay_empty_after_a_start() {
     let mut node = Node::new();
     node.add(&["a", "b", "c", "d"]);
     node.snapshot();
-    node.store.shed().unwrap();
+    node.store.empty_files().unwrap();
     let files = node.store.files();
     files.iter().for_each(|file| file.sync().unwrap());
     node.restart();
@@ -382,7 +382,7 @@ fn shed_payloads_count_as_damaged_from_the_next_entry_on() {
     node.snapshot();
     node.restart();
     let stored = node.state.freeze().stored_payloads().next().unwrap();
-    node.store.shed().unwrap();
+    node.store.empty_files().unwrap();
     assert!(node.read("a").is_err() && node.store.repair(&stored, &payload("a")).is_err());
     assert!(node.store.take_suspects().is_empty());
     node.store.before_entry(&entry(9, Vec::new()));
@@ -420,7 +420,7 @@ fn long_and_short_payloads_are_written_in_order() {
     assert_eq!(file.append(&payloads[..1]).unwrap(), 300);
     assert_eq!(file.append(&payloads[1..]).unwrap(), 150_600);
     let written = std::fs::read(file.path()).unwrap();
-    assert!(written.iter().eq(payloads.iter().flat_map(|it| it.1.iter())));
+    assert!(written.iter().eq(payloads.iter().flat_map(|entry| entry.1.iter())));
 }
 
 #[test]
@@ -451,7 +451,7 @@ fn an_erasure_includes_unwritten_payloads_although_jobs_are_added_meanwhile() {
     node.store.begin_erasure(node.state.rev()).unwrap();
     let image = node.state.freeze();
     node.add(&["c"]);
-    node.store.on_kept(&node.store.settle(&image, 0).unwrap());
+    node.store.on_kept(&node.store.persist_frozen(&image, 0).unwrap());
     node.store.end_erasure().unwrap();
     assert!(!node.is_on_disk("a"));
     node.has(&["b", "c"]);
@@ -465,7 +465,7 @@ fn a_snapshot_that_was_frozen_earlier_does_not_complete_an_erasure() {
     node.finish("a");
 
     node.store.begin_erasure(node.state.rev()).unwrap();
-    node.store.on_kept(&node.store.settle(&earlier, 0).unwrap());
+    node.store.on_kept(&node.store.persist_frozen(&earlier, 0).unwrap());
     assert_eq!(node.store.end_erasure().unwrap_err().kind(), io::ErrorKind::Interrupted);
 }
 

@@ -37,7 +37,7 @@ impl raft::SnapshotExporter for Exporter {
                 job.as_str()
             )));
         }
-        let (mut parts, mut part, mut length) = (PartReader::of(snapshot), Vec::new(), 0);
+        let (mut parts, mut part, mut length) = (PartReader::from_source(snapshot), Vec::new(), 0);
         loop {
             let payload = parts.next(&mut part)?;
             if part.is_empty() {
@@ -52,7 +52,7 @@ impl raft::SnapshotExporter for Exporter {
     }
 
     fn open(&self, snapshot: Box<dyn Read + Send>) -> Box<dyn Read + Send> {
-        let (parts, bytes_of) = (PartReader::of(snapshot), Arc::clone(&self.bytes_of));
+        let (parts, bytes_of) = (PartReader::from_source(snapshot), Arc::clone(&self.bytes_of));
         Box::new(ExportReader { parts, bytes_of, part: Cursor::default() })
     }
 }
@@ -70,7 +70,7 @@ enum NextPart {
 }
 
 impl<R: Read> PartReader<R> {
-    fn of(source: R) -> Self {
+    fn from_source(source: R) -> Self {
         Self { source: BufReader::with_capacity(BUFFER_BYTES, source), next: NextPart::Head }
     }
 

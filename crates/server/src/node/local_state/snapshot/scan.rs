@@ -59,7 +59,7 @@ impl Scanner {
             match next {
                 Some((length, _)) if length > RECORD_BYTES_MAX => self.expected = Expected::Nothing,
                 Some((length, rest)) if length <= rest.len() => {
-                    self.expected = self.note(&rest[..length]);
+                    self.expected = self.consume(&rest[..length]);
                     start += END.len() + length;
                 }
                 _ => {
@@ -72,7 +72,7 @@ impl Scanner {
     }
 
     /// Takes a record or a payload, and returns what follows it.
-    fn note(&mut self, body: &[u8]) -> Expected {
+    fn consume(&mut self, body: &[u8]) -> Expected {
         let limit = match self.expected {
             Expected::Payload if body.is_empty() => return Expected::Wanted,
             Expected::Payload => return Expected::AnyRecord,

@@ -24,7 +24,7 @@ pub struct JobThroughput {
 
 impl JobThroughput {
     /// Counts transitions, each with the time that its job waited.
-    pub(super) fn of<'a>(all: impl Iterator<Item = (&'a Transition, Option<u64>)>) -> Self {
+    pub(super) fn new<'a>(all: impl Iterator<Item = (&'a Transition, Option<u64>)>) -> Self {
         use TransitionKind::{Added, Completed, Failed, LeaseExpired, Retrying, WorkerDown};
         let mut rates = Self::default();
         for (transition, waited_ms) in all {
@@ -35,8 +35,8 @@ impl JobThroughput {
                 Failed => rates.failed += 1,
                 _ => {}
             }
-            waited_ms.inspect(|ms| rates.waited.note(*ms));
-            transition.reported_run_ms().inspect(|ms| rates.ran.note(*ms));
+            waited_ms.inspect(|ms| rates.waited.record(*ms));
+            transition.reported_run_ms().inspect(|ms| rates.ran.record(*ms));
         }
         rates
     }
@@ -70,7 +70,7 @@ pub struct JobRunTotals {
 }
 
 impl JobRunTotals {
-    pub(super) fn of(transitions: &[Transition]) -> Self {
+    pub(super) fn from_transitions(transitions: &[Transition]) -> Self {
         let mut usage = Self::default();
         for Transition { kind, attempt, is_dead_lettered, .. } in transitions {
             let has_failed = *kind == TransitionKind::Failed || *is_dead_lettered;
@@ -127,7 +127,7 @@ impl DurationHistogram {
         u64::from(class - 2 * shift).checked_mul(width)?.checked_add((width - 1) / 2)
     }
 
-    pub(super) fn note(&mut self, ms: u64) {
+    pub(super) fn record(&mut self, ms: u64) {
         let shift = (ms / 2).max(1).ilog2();
         let class = u8::try_from(2 * u64::from(shift) + (ms >> shift)).expect("at most 127");
         self.add_to(class, 1);

@@ -109,7 +109,7 @@ impl<R: Row> Series<R> {
     }
 
     /// How far the series reaches back, ms.
-    pub fn reach_ms(&self) -> u64 {
+    pub fn span_ms(&self) -> u64 {
         self.step_ms * self.kept as u64
     }
 

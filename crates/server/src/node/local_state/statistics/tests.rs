@@ -18,10 +18,10 @@ fn day(number: u64) -> Window {
 fn statistics_keep_the_bytes_of_their_format() {
     let mut rates =
         JobThroughput { added: 1, completed: 2, retried: 3, failed: 4, ..JobThroughput::default() };
-    rates.waited.note(5);
-    rates.ran.note(600);
+    rates.waited.record(5);
+    rates.ran.record(600);
     let mut statistics = Statistics::default();
-    statistics.note_gap(WallMs(7), WallMs(8));
+    statistics.record_gap(WallMs(7), WallMs(8));
     statistics.rates[0].add(WallMs(5_001), "mail", &rates);
     statistics.usage[UsageDimension::Share as usize][1].add(WallMs(DAY_MS), "ann", &usage(9));
     let parts = statistics.parts().map(|part| ("part".to_owned(), codec::encode_bare(&part)));
@@ -33,7 +33,7 @@ fn a_percentile_is_at_most_a_fifth_off() {
     let powers = (12..64).flat_map(|power| [(1 << power) - 1, 1 << power]);
     for ms in (0..5_000).chain(powers).chain([u64::MAX]) {
         let mut durations = DurationHistogram::default();
-        durations.note(ms);
+        durations.record(ms);
         let found = durations.percentile_ms(50).unwrap();
         assert!(
             found.abs_diff(ms) <= ms / 4 && found.abs_diff(ms) <= found / 4,
@@ -42,8 +42,8 @@ fn a_percentile_is_at_most_a_fifth_off() {
     }
     let mut durations = DurationHistogram::default();
     assert_eq!(durations.percentile_ms(50), None);
-    [1; 94].into_iter().chain([2, 3, 3, 3, 3, 3]).for_each(|ms| durations.note(ms));
-    assert_eq!([50, 95, 96].map(|it| durations.percentile_ms(it)), [1, 2, 3].map(Some));
+    [1; 94].into_iter().chain([2, 3, 3, 3, 3, 3]).for_each(|ms| durations.record(ms));
+    assert_eq!([50, 95, 96].map(|number| durations.percentile_ms(number)), [1, 2, 3].map(Some));
 }
 
 #[test]
@@ -84,5 +84,8 @@ fn a_clock_that_is_years_off_costs_one_stretch() {
     for number in [1, 2, 3, 9_000, 4] {
         series.add(WallMs(number * DAY_MS), "mail", &usage(1));
     }
-    assert_eq!([1, 2, 3, 4, 9_000].map(|it| series.sum_of(None, day(it)).jobs), [0, 1, 1, 1, 0]);
+    assert_eq!(
+        [1, 2, 3, 4, 9_000].map(|number| series.sum_of(None, day(number)).jobs),
+        [0, 1, 1, 1, 0]
+    );
 }

@@ -21,7 +21,7 @@ fn label(number: usize, bytes: usize) -> (String, String) {
 #[test]
 fn metadata_keeps_the_bytes_of_its_format() {
     let worker =
-        MemberMetadata { version: "1.2.3".to_owned(), ..MemberMetadata::of_worker(77, [].into()) };
+        MemberMetadata { version: "1.2.3".to_owned(), ..MemberMetadata::for_worker(77, [].into()) };
     let others =
         [MemberRole::Learner, MemberRole::Fresh].map(|kind| MemberMetadata { kind, ..voter() });
     let cards: Vec<MemberMetadata> = [voter(), worker].into_iter().chain(others).collect();

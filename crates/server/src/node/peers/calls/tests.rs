@@ -61,7 +61,7 @@ fn outcomes() -> Vec<Outcome> {
         work_type: work_type("t"),
         priority: 50,
         state: JobState::Pending,
-        once: CallEffect::First,
+        effect: CallEffect::First,
     };
     let lost = ClaimedJob::Lost { job: id("j"), token: Token(4), state: JobState::Expired };
     let beats = [
@@ -75,8 +75,8 @@ fn outcomes() -> Vec<Outcome> {
         CommandReply::Claimed(vec![ClaimedJob::Granted(grant()), lost]),
         CommandReply::Started(CallEffect::First),
         CommandReply::Heartbeat { items: beaten.into(), drain: true },
-        CommandReply::Completed { once: CallEffect::Duplicate, then: vec![added] },
-        CommandReply::Retrying { once: CallEffect::First, run_at: WallMs(9) },
+        CommandReply::Completed { effect: CallEffect::Duplicate, follow_ups: vec![added] },
+        CommandReply::Retrying { effect: CallEffect::First, run_at: WallMs(9) },
         CommandReply::Failed(CallEffect::First),
         CommandReply::Released(CallEffect::First),
         CommandReply::Cancelled(CallEffect::First),
@@ -107,9 +107,9 @@ fn outcomes() -> Vec<Outcome> {
 /// The responses and rejections that only operations return.
 fn outcomes_of_operations() -> Vec<Outcome> {
     let responses = [
-        CommandReply::Retried { once: CallEffect::First, jobs: vec![id("j")] },
-        CommandReply::QueueSet { once: CallEffect::First, is_new: true },
-        CommandReply::Purged { once: CallEffect::First, count: 3 },
+        CommandReply::Retried { effect: CallEffect::First, jobs: vec![id("j")] },
+        CommandReply::QueueSet { effect: CallEffect::First, is_new: true },
+        CommandReply::Purged { effect: CallEffect::First, count: 3 },
         CommandReply::QueueDeleted(CallEffect::First),
         CommandReply::DrainSet(CallEffect::Duplicate),
     ];
@@ -125,28 +125,28 @@ fn outcomes_of_operations() -> Vec<Outcome> {
 fn outcomes_since_2() -> Vec<Outcome> {
     let responses = [
         CommandReply::Switched(CallEffect::First),
-        CommandReply::TakenOver(CallEffect::Duplicate),
-        CommandReply::Discarded { once: CallEffect::First, count: 3 },
-        CommandReply::DeadLettersBound(CallEffect::First),
+        CommandReply::TermBegun(CallEffect::Duplicate),
+        CommandReply::Discarded { effect: CallEffect::First, count: 3 },
+        CommandReply::DeadLetterLimitsSet(CallEffect::First),
     ];
     responses.into_iter().map(Ok).map(outcome).collect()
 }
 
 /// The responses and rejections that versions 4 and 5 of the log added.
 fn outcomes_since_4() -> Vec<Outcome> {
-    let (once, schedule) = (CallEffect::First, ScheduleName::parse("nightly").unwrap());
+    let (effect, schedule) = (CallEffect::First, ScheduleName::parse("nightly").unwrap());
     let responses = [
-        CommandReply::OnJobs {
-            once,
+        CommandReply::BulkApplied {
+            effect,
             count: 3,
             next: Some(JobNumber(9)),
             stopped: Some("full".into()),
         },
-        CommandReply::JobChanged(once),
-        CommandReply::OnSchedule { once, is_new: true, jobs: vec![id("j")] },
-        CommandReply::RoomMade(600),
-        CommandReply::AccessChanged(once),
-        CommandReply::Audited(once),
+        CommandReply::JobChanged(effect),
+        CommandReply::ScheduleChanged { effect, is_new: true, jobs: vec![id("j")] },
+        CommandReply::Evicted(600),
+        CommandReply::AccessChanged(effect),
+        CommandReply::Audited(effect),
     ];
     let token = TokenName::parse("t").unwrap();
     let rejections = [
@@ -201,14 +201,14 @@ fn outcome(result: Result<CommandReply, Rejection>) -> Outcome {
             | CommandReply::DrainSet(_)
             | CommandReply::WorkerDown(_)
             | CommandReply::Switched(_)
-            | CommandReply::TakenOver(_)
+            | CommandReply::TermBegun(_)
             | CommandReply::Discarded { .. }
-            | CommandReply::DeadLettersBound(_)
+            | CommandReply::DeadLetterLimitsSet(_)
             | CommandReply::RetentionSet(_)
-            | CommandReply::OnJobs { .. }
+            | CommandReply::BulkApplied { .. }
             | CommandReply::JobChanged(_)
-            | CommandReply::OnSchedule { .. }
-            | CommandReply::RoomMade(_)
+            | CommandReply::ScheduleChanged { .. }
+            | CommandReply::Evicted(_)
             | CommandReply::AccessChanged(_)
             | CommandReply::Audited(_)
             | CommandReply::SharePaused
@@ -262,7 +262,7 @@ fn change_errors() -> Vec<raft::ChangeError> {
         Unreachable { label: label.clone(), address: address.clone(), reason: reason.clone() },
         OtherCluster { address, reason: reason.clone() },
         StillHeard { label: label.clone() },
-        NoQuorum { heard: 1, voters: 3 },
+        NoQuorum { responsive: 1, voters: 3 },
         Behind { label, reason },
         TooMany { limit: 15 },
         NoSuccessor,
@@ -316,13 +316,16 @@ fn requests_keep_the_bytes_of_their_format() {
         used_bytes: 3,
         max_bytes: 2,
         available_bytes: None,
-        degree: MemorySeverity::Severe,
+        severity: MemorySeverity::Severe,
     };
     let requests = [
         ("submit", Request::Submit(vec![submitted])),
         ("claim", Request::Claim(claiming)),
-        ("settle", Request::Settle(ClaimResult { ticket: 3, outcome: Err(AttemptError::Unknown) })),
-        ("forget", Request::Forget(ClaimCancellation { ticket: 3 })),
+        (
+            "settle",
+            Request::ClaimResult(ClaimResult { ticket: 3, outcome: Err(AttemptError::Unknown) }),
+        ),
+        ("forget", Request::CancelClaim(ClaimCancellation { ticket: 3 })),
         ("read_index", Request::ReadIndex),
         ("resigning", Request::Resigning { term: 8 }),
         ("ping", Request::Ping),
@@ -330,31 +333,31 @@ fn requests_keep_the_bytes_of_their_format() {
         ("cause", Request::Cause { term: 8 }),
         ("worker_down", Request::WorkerDown { worker: WorkerId::parse("w").unwrap(), session: 9 }),
         ("change_voters", Request::ChangeVoters { change: replace(), wait_ms: 5 }),
-        ("hand_over", Request::HandOver { to: "n2".into() }),
+        ("hand_over", Request::TransferLeadership { to: "n2".into() }),
         ("add_voter", Request::ChangeVoters { change: add, wait_ms: 5 }),
         ("remove_voter", Request::ChangeVoters { change: remove, wait_ms: 5 }),
         ("readiness", Request::Readiness(UpgradeReadiness { newest: 2, is_held: true })),
-        ("claim_with", Request::ClaimWith(with.clone())),
+        ("claim_with", Request::ClaimWithCapacity(with.clone())),
         ("askers", Request::Pollers),
         ("listen_for", Request::ListenFor { workers: vec![WorkerId::parse("w").unwrap()] }),
         ("slow_disk", Request::SlowDisk { sync_ms: 450 }),
-        ("memory_lack", Request::MemoryLack(Some(lack))),
+        ("memory_lack", Request::LowMemory(Some(lack))),
         ("contact", Request::Contact),
-        ("room", Request::Room),
+        ("room", Request::Resources),
         ("payload", Request::Payload(StoredPayload { rev: Rev(7), len: 300, hash: 9 })),
         ("callers_since", Request::CallersSince),
         ("condition", Request::Condition { index: 7 }),
-        ("claim_of", Request::ClaimOf(CallerId(9), with)),
+        ("claim_of", Request::ClaimOfCaller(CallerId(9), with)),
     ];
     let requests: Vec<_> = requests
         .into_iter()
-        .chain(log_requests().map(|it| ("job_logs", Request::JobLogs(it))))
+        .chain(log_requests().map(|request| ("job_logs", Request::JobLogs(request))))
         .chain([("dns", Request::Dns), ("fitness", Request::Fitness)])
-        .chain([("hearing_and_load", Request::HearingAndLoad { workers: vec![] })])
+        .chain([("hearing_and_load", Request::LivenessAndLoad { workers: vec![] })])
         .chain([("search_archive", Request::SearchArchive(Box::new(archive_search())))])
         .collect();
     let encoded: Vec<_> =
-        requests.iter().map(|(name, it)| ((*name).to_owned(), it.encode())).collect();
+        requests.iter().map(|(name, request)| ((*name).to_owned(), request.encode())).collect();
     assert_golden("peers/calls/golden_requests.txt", &encoded);
     for ((_, request), (_, bytes)) in requests.into_iter().zip(&encoded) {
         assert_eq!(Request::decode(bytes), Ok(request));
@@ -403,7 +406,7 @@ fn log_responses() -> [LogResponse; 4] {
 
 /// The responses that log version 2 and later ones added.
 fn responses_since_2() -> Vec<(&'static str, Response)> {
-    let heard = [WorkerLiveness::Nothing, WorkerLiveness::Waits, WorkerLiveness::Something];
+    let livenesses = [WorkerLiveness::Nothing, WorkerLiveness::Waits, WorkerLiveness::Something];
     let address = [10, 0, 0, 1].into();
     let caller = InsecureCaller { address, has_token: true, is_encrypted: false, ms_ago: 5 };
     let disk = VoterDiskSpace {
@@ -418,11 +421,14 @@ fn responses_since_2() -> Vec<(&'static str, Response)> {
         ("operated_since_2", Response::Submitted(vec![Ok(outcomes_since_2())])),
         ("askers", Response::Pollers(vec![samples::poller()])),
         ("operated_since_4", Response::Submitted(vec![Ok(outcomes_since_4())])),
-        ("hearing", Response::Hearing(WorkerLivenessReport { heard: heard.into(), present: 7 })),
+        (
+            "hearing",
+            Response::Liveness(WorkerLivenessReport { liveness: livenesses.into(), present: 7 }),
+        ),
         ("contact", Response::Contact(contact())),
         (
             "room",
-            Response::Room(
+            Response::Resources(
                 health(),
                 VoterDiskAndMemory { disk: Some(disk), is_memory_spent: true },
             ),
@@ -446,7 +452,7 @@ fn responses_since_2() -> Vec<(&'static str, Response)> {
             Response::Submitted(vec![Ok(vec![outcome(Ok(CommandReply::AddedTo {
                 job: id("j"),
                 number: Some(JobNumber(3)),
-                once: CallEffect::First,
+                effect: CallEffect::First,
             }))])]),
         ),
         ("lease_set", Response::Submitted(vec![Ok(vec![outcome(Ok(CommandReply::LeaseSet))])])),
@@ -495,10 +501,10 @@ fn responses_keep_the_bytes_of_their_format() {
         ("submitted", Response::Submitted(submitted)),
         ("claimed", Response::Claimed(Ok(claimed))),
         ("parked", Response::Waiting),
-        ("settled", Response::Settled { is_wanted: true }),
-        ("forgotten", Response::Forgotten),
+        ("settled", Response::ClaimResultReceived { is_wanted: true }),
+        ("forgotten", Response::ClaimCancelled),
         ("read_index", Response::ReadIndex(Ok(12))),
-        ("noted", Response::Noted),
+        ("noted", Response::Acknowledged),
         ("pong", Response::Pong),
         ("declined", Response::Declined),
         ("wall_clock", Response::WallClock { wall_ms: 9 }),
@@ -506,7 +512,7 @@ fn responses_keep_the_bytes_of_their_format() {
         ("worker_down", Response::WorkerDown(SessionDownVote::Asked)),
         ("voters_underway", Response::VotersChanged(raft::ChangeState::Underway(progress))),
         ("voters_unknown", Response::VotersChanged(raft::ChangeState::Ended(unknown.clone()))),
-        ("handed_over", Response::HandedOver(unknown.map(drop))),
+        ("handed_over", Response::LeadershipTransferred(unknown.map(drop))),
         ("operated", Response::Submitted(vec![Ok(outcomes_of_operations())])),
         ("not_read", Response::ReadIndex(Err(AttemptError::Unknown))),
         ("no_cause", Response::Cause(None)),
@@ -515,7 +521,7 @@ fn responses_keep_the_bytes_of_their_format() {
     ];
 
     let responses = responses.into_iter().chain(causes).chain(ended).chain(responses_since_2());
-    let logs = log_responses().map(|it| ("job_logs", Response::JobLogs(it)));
+    let logs = log_responses().map(|response| ("job_logs", Response::JobLogs(response)));
     let fitness = ServerFitness { obstacle: Some("o".into()), start_error: None };
     let lookup = raft::LookupStatus { name: "n".into(), took_ms: 2, error: Some("e".into()) };
     let limited = Grant { run_max_ms: state::GrantTimeLimit(Some(9)), ..grant() };
@@ -526,13 +532,13 @@ fn responses_keep_the_bytes_of_their_format() {
         .chain([("granted_with_limit", Response::Submitted(vec![Ok(vec![limited])]))])
         .chain([(
             "busy_hearing",
-            Response::BusyHearing(WorkerLivenessReport { heard: vec![], present: 7 }),
+            Response::BusyLiveness(WorkerLivenessReport { liveness: vec![], present: 7 }),
         )])
         .chain([("submitted_since_10", Response::Submitted(vec![Ok(outcomes_since_10())]))])
         .chain([("archived", Response::Archived(archive_page()))])
         .collect();
     let encoded: Vec<_> =
-        responses.iter().map(|(name, it)| ((*name).to_owned(), it.encode())).collect();
+        responses.iter().map(|(name, response)| ((*name).to_owned(), response.encode())).collect();
     assert_golden("peers/calls/golden_responses.txt", &encoded);
     for ((_, response), (_, bytes)) in responses.into_iter().zip(&encoded) {
         assert_eq!(Response::decode(bytes), Ok(response));

@@ -94,7 +94,7 @@ async fn dial(dials: &dyn Net, listens: &dyn Net) -> io::Result<Box<dyn Connecti
         Ok(connection)
     };
     tokio::select! {
-        asked = timeout(TIMEOUT, ask) => asked.expect("the peer answers or hangs up"),
+        connection = timeout(TIMEOUT, ask) => connection.expect("the peer answers or hangs up"),
         () = serve => unreachable!("it serves until the end"),
     }
 }

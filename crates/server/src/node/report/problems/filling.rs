@@ -70,18 +70,23 @@ pub(super) struct Growth {
 
 impl Sample {
     /// `disks` are the voters' names, each with its space in all and the part of it that the state needs.
-    pub(super) fn of(node: &Node, disks: &[(String, u64, u64)]) -> Self {
+    pub(super) fn new(node: &Node, disks: &[(String, u64, u64)]) -> Self {
         let me = node.shared.replica.status().borrow().me.label.clone();
-        let own = node.health.memory().use_now().map(|it| (me, it.max_bytes, it.used_bytes));
+        let own = node
+            .health
+            .memory()
+            .use_now()
+            .map(|memory_use| (me, memory_use.max_bytes, memory_use.used_bytes));
         let others = node.health.evicting_for_memory();
-        node.shared.replica.look(|machine| {
+        node.shared.replica.read_machine(|machine| {
             let state = machine.state();
             let (memory_bytes, snapshot_bytes) = state.evictable_bytes();
             // The allocator needs a fifth more than the state counts.
             let size = (state.weight() - state.retention().tombstone_bytes) / 5 * 6
                 + state.reserved_weight();
-            let others =
-                others.into_iter().map(|(peer, it)| (peer.label, it.max_bytes, it.used_bytes));
+            let others = others.into_iter().map(|(peer, low_memory)| {
+                (peer.label, low_memory.max_bytes, low_memory.used_bytes)
+            });
             let memory = others.chain(own).map(|(server, max, used)| {
                 Space::new(server, max, used, size, memory_bytes / 5 * 6)
             });
@@ -89,7 +94,8 @@ impl Sample {
                 .iter()
                 .cloned()
                 .map(|(server, max, used)| Space::new(server, max, used, used, 3 * snapshot_bytes));
-            let (memory, disk) = (memory.min_by_key(|it| it.left), disk.min_by_key(|it| it.left));
+            let (memory, disk) =
+                (memory.min_by_key(|space| space.left), disk.min_by_key(|space| space.left));
             let (unfinished, failed, added) = state.backlog();
             let (at, state_ms) = (Instant::now(), state.wall().0);
             Self { at, state_ms, disks: disks.len(), memory, disk, unfinished, failed, added }
@@ -103,7 +109,10 @@ impl Sample {
 
     /// Samples can be compared only if this is equal.
     fn basis(&self) -> (usize, [Option<bool>; 2]) {
-        (self.disks, [&self.memory, &self.disk].map(|it| it.as_ref().map(|it| it.is_pinned)))
+        (
+            self.disks,
+            [&self.memory, &self.disk].map(|space| space.as_ref().map(|space| space.is_pinned)),
+        )
     }
 }
 
@@ -112,9 +121,10 @@ impl GrowthHistory {
     pub(super) fn record(&self, now: Sample) -> Growth {
         let mut samples = self.0.lock().expect("nothing panics while the samples are locked");
         let age = |sample: &Sample| now.since(sample);
-        samples.retain(|it| age(it) <= WINDOWS[1] && it.basis() == now.basis());
-        let first =
-            |window| samples.iter().find(|it| (SPACING..=window).contains(&age(it))).cloned();
+        samples.retain(|sample| age(sample) <= WINDOWS[1] && sample.basis() == now.basis());
+        let first = |window| {
+            samples.iter().find(|sample| (SPACING..=window).contains(&age(sample))).cloned()
+        };
         let before = WINDOWS.into_iter().filter_map(first).collect();
         if samples.back().is_none_or(|last| age(last) >= SPACING) {
             samples.push_back(now.clone());
@@ -134,7 +144,8 @@ impl Growth {
     /// Reports a space that won't last long, once jobs have taken half of it or other files have grown for minutes.
     fn problem(&self, seen: &Observations, code: ProblemCode) -> Option<Problem> {
         let is_disk = code == ProblemCode::DiskFilling;
-        let of = |it: &Sample| if is_disk { it.disk.clone() } else { it.memory.clone() };
+        let of =
+            |sample: &Sample| if is_disk { sample.disk.clone() } else { sample.memory.clone() };
         let Space { server, kept, left, is_pinned } = of(&self.now)?;
         let is_shrinking = of(self.before.first()?)?.left > left;
         let forecasts = self.before.iter().filter_map(|before| {
@@ -149,16 +160,15 @@ impl Growth {
             counts.then_some((Duration::from_millis(u64::try_from(ms).ok()?), before, is_by_jobs))
         });
         let (time, before, is_by_jobs) =
-            forecasts.min_by_key(|it| it.0).filter(|it| it.0 < FORECAST_MAX)?;
+            forecasts.min_by_key(|entry| entry.0).filter(|entry| entry.0 < FORECAST_MAX)?;
         let (unfinished, failed) = (self.now.unfinished, self.now.failed);
         let new_unfinished = unfinished.saturating_sub(before.unfinished);
         let new_failed = failed.saturating_sub(before.failed);
-        let most = seen
-            .queues
-            .iter()
-            .max_by_key(|it| if new_failed > new_unfinished { it.1.failed } else { it.1.pending });
-        let most = most.filter(|it| it.1.failed + it.1.pending > 0);
-        let queue = most.map_or("QUEUE", |it| it.0.as_str());
+        let most = seen.queues.iter().max_by_key(|entry| {
+            if new_failed > new_unfinished { entry.1.failed } else { entry.1.pending }
+        });
+        let most = most.filter(|entry| entry.1.failed + entry.1.pending > 0);
+        let queue = most.map_or("QUEUE", |entry| entry.0.as_str());
         let (cause, now, remedy) = if !is_by_jobs {
             ("Other files", String::new(), "Delete other files from that disk".to_owned())
         } else if new_failed > new_unfinished {
@@ -192,11 +202,12 @@ impl Growth {
 }
 
 /// The warning about a space, unless that is short already.
-pub(super) fn trouble(seen: &Observations, code: ProblemCode) -> Option<Problem> {
+pub(super) fn warning(seen: &Observations, code: ProblemCode) -> Option<Problem> {
     let is_disk = code == ProblemCode::DiskFilling;
     let mut voters = seen.voters.iter();
-    let is_short =
-        voters.any(|it| if is_disk { it.disk_lack.is_some() } else { it.memory_lack.is_some() });
+    let is_short = voters.any(|voter_status| {
+        if is_disk { voter_status.disk_lack.is_some() } else { voter_status.memory_lack.is_some() }
+    });
     seen.growth.as_ref().filter(|_| !is_short)?.problem(seen, code)
 }
 
@@ -231,7 +242,7 @@ mod tests {
             };
             seen.growth = Some(history.record(sample));
         }
-        trouble(&seen, code).map(|it| (it.headline, it.severity))
+        warning(&seen, code).map(|problem| (problem.headline, problem.severity))
     }
 
     #[test]

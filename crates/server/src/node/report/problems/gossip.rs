@@ -12,14 +12,14 @@ use super::{
 const SO: &str =
     "Until that is fixed, the jobs of a dead worker may wait until their leases run out.";
 
-pub(super) fn troubles(seen: &Observations) -> Option<Problem> {
+pub(super) fn problems(seen: &Observations) -> Option<Problem> {
     let (me, problems) = (&seen.me.label, &seen.gossip);
     let others = names(problems.unreachable_by_udp.iter().map(String::as_str));
     let is_far_off = |voter: &VoterStatus| {
         problems.unreachable_by_udp.contains(&voter.label)
             && voter.clock_ms.is_some_and(|ms| ms.unsigned_abs() > SKEW_MS_MAX)
     };
-    let (code, headline, text, mend) = if problems.has_unopened {
+    let (code, headline, text, remedy) = if problems.has_unopened {
         let from = if others.is_empty() {
             "A worker or a server of another cluster may send it.".to_owned()
         } else {
@@ -58,7 +58,7 @@ pub(super) fn troubles(seen: &Observations) -> Option<Problem> {
             ),
         )
     };
-    Some(Problem::new(code, Severity::Warning, me, &headline, text, mend))
+    Some(Problem::new(code, Severity::Warning, me, &headline, text, remedy))
 }
 
 #[cfg(test)]
@@ -70,12 +70,12 @@ mod tests {
     fn a_clock_that_is_far_off_is_no_closed_port() {
         let mut seen = seen_by("n1", ["n1", "n2", "n3"]);
         seen.gossip.has_stale = true;
-        assert!(troubles(&seen).unwrap().text.contains("gossip of a worker or a server, because"));
+        assert!(problems(&seen).unwrap().text.contains("gossip of a worker or a server, because"));
         seen.gossip =
             GossipProblems { unreachable_by_udp: vec!["n3".into()], ..GossipProblems::default() };
         for (clock_ms, code) in [(-31_000, "clock_off"), (2_000, "gossip_blocked")] {
             seen.voters[2].clock_ms = Some(clock_ms);
-            assert_eq!(troubles(&seen).unwrap().code.as_str(), code);
+            assert_eq!(problems(&seen).unwrap().code.as_str(), code);
         }
     }
 
@@ -85,7 +85,7 @@ mod tests {
             let unreachable_by_udp =
                 unreachable_by_udp.iter().map(|label| (*label).to_owned()).collect();
             let gossip = GossipProblems { unreachable_by_udp, has_unopened, has_stale: false };
-            let problem = troubles(&Observations { gossip, ..seen_by("n1", ["n1", "n2", "n3"]) });
+            let problem = problems(&Observations { gossip, ..seen_by("n1", ["n1", "n2", "n3"]) });
             problem.map(|problem| (problem.code.as_str(), problem.text.replace(SO, "")))
         };
         assert_eq!(of(&[], false), None);

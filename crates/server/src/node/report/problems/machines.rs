@@ -17,7 +17,7 @@ const APART_MS: u64 = 1_000;
 /// small because results that have just arrived are in the log's cache and in snapshots, too.
 const PINNED_PART: u64 = 16;
 
-pub(super) fn troubles(seen: &Observations) -> Vec<Problem> {
+pub(super) fn problems(seen: &Observations) -> Vec<Problem> {
     let disks = seen.voters.iter().filter_map(|voter| disk(seen, voter));
     let clocks = seen.voters.iter().filter_map(clock);
     let clocks: Vec<_> = clocks.collect();
@@ -45,9 +45,11 @@ fn log(seen: &Observations) -> Option<Problem> {
 fn disk(seen: &Observations, voter: &VoterStatus) -> Option<Problem> {
     let (shortage, is_counted) = voter.disk_lack.as_ref()?;
     let label = &voter.label;
-    let has_room = |other: &VoterStatus| other.said.and_then(|said| said.has_room()) == Some(true);
+    let has_room = |other: &VoterStatus| {
+        other.report.and_then(|report| report.has_disk_headroom()) == Some(true)
+    };
     let hands_over = seen.leader.as_ref() == Some(label)
-        && shortage.room.is_crowded()
+        && shortage.disk_space.is_crowded()
         && seen.voters.iter().any(has_room);
     let so = match shortage.pressure {
         _ if !is_counted => {
@@ -72,16 +74,17 @@ fn disk(seen: &Observations, voter: &VoterStatus) -> Option<Problem> {
     // The disk must hold three snapshots, in which an id takes twice its memory.
     let remedy = match seen.dominant_id_bytes.map(|bytes| 6 * bytes) {
         _ if seen.leader.is_none() => shortage.local_remedy(),
-        Some(bytes) if bytes > shortage.room.total_bytes / 3 => {
+        Some(bytes) if bytes > shortage.disk_space.total_bytes / 3 => {
             format!("{FORGET_IDS}, or enlarge the disk.")
         }
-        _ if shortage.room.is_crowded() => shortage.remedy(),
+        _ if shortage.disk_space.is_crowded() => shortage.remedy(),
         _ => with_failed_jobs(seen, shortage.remedy()),
     };
     let problem = Problem::new(ProblemCode::DiskShort, severity, label, &headline, text, remedy);
     let is_cause = |pins: &&PinnedJobs| {
         let needed_bytes = 3 * pins.memory_bytes + 2 * pins.stored_bytes;
-        needed_bytes > shortage.room.total_bytes / PINNED_PART && !shortage.room.is_crowded()
+        needed_bytes > shortage.disk_space.total_bytes / PINNED_PART
+            && !shortage.disk_space.is_crowded()
     };
     Some(match seen.pins.as_ref().filter(is_cause).filter(|_| seen.leader.is_some()) {
         Some(pins) => {
@@ -122,11 +125,11 @@ fn with_pins(problem: Problem, pins: &PinnedJobs, pinned_bytes: u64, way_out: &s
     };
     let text = format!("{} {cause}.", problem.text);
     let verb = if pins.has_failed { "discard" } else { "cancel" };
-    let mend = format!(
+    let remedy = format!(
         "{way_out}, or {verb} job {job} ({}) to free those results. In future, store large results elsewhere{advice}.",
         RemedyCommand::on(verb, job)
     );
-    Problem { text, mend, ..problem }
+    Problem { text, remedy, ..problem }
 }
 
 fn damaged_payloads(seen: &Observations) -> Option<Problem> {
@@ -167,7 +170,7 @@ fn damaged_payloads(seen: &Observations) -> Option<Problem> {
 
 fn memory(seen: &Observations, voter: &VoterStatus) -> Option<Problem> {
     let is_only_voter = seen.voters.len() == 1;
-    let shortage = MemoryShortage::of_voter(
+    let shortage = MemoryShortage::from_voter(
         &voter.label,
         voter.memory_lack?,
         is_only_voter,
@@ -217,13 +220,13 @@ fn slow_disks(seen: &Observations) -> Option<Problem> {
 }
 
 fn clock(voter: &VoterStatus) -> Option<Problem> {
-    let said = voter.said.filter(|said| said.is_aside)?;
+    let report = voter.report.filter(|report| report.is_aside)?;
     let label = &voter.label;
-    let off = said.ahead_ms.map_or_else(
+    let off = report.ahead_ms.map_or_else(
         || "more than a second off".to_owned(),
         |ahead_ms| {
             let side = if ahead_ms < 0 { "behind" } else { "ahead of" };
-            format!("{} {side} the other voters'", apart(ahead_ms.unsigned_abs()))
+            format!("{} {side} the other voters'", describe_offset(ahead_ms.unsigned_abs()))
         },
     );
     let text = format!("The wall clock of {label} is {off}, so {label} doesn't lead.");
@@ -243,7 +246,7 @@ fn clocks_apart(seen: &Observations) -> Option<Problem> {
         return None;
     }
 
-    let between = apart(offset_ms.unsigned_abs());
+    let between = describe_offset(offset_ms.unsigned_abs());
     let text = format!(
         "The wall clocks of {} and {} differ by {between}. Until a majority agrees, schedules and delayed jobs may be late.",
         seen.me.label, other.label
@@ -253,7 +256,7 @@ fn clocks_apart(seen: &Observations) -> Option<Problem> {
     Some(Problem::new(ProblemCode::ClockOff, Severity::Warning, "", &headline, text, remedy))
 }
 
-fn apart(ms: u64) -> String {
+fn describe_offset(ms: u64) -> String {
     span(std::time::Duration::from_millis(ms))
 }
 
@@ -274,11 +277,11 @@ fn dns(seen: &Observations) -> Option<Problem> {
         "Check the DNS servers in /etc/resolv.conf of {labels}, and the record of {host}. Until then, don't move a server to \
          another IP address."
     );
-    let (subject, place) = match seen.dns.len() {
+    let (subject, location) = match seen.dns.len() {
         1 => (first.as_str(), short(first)),
         servers => ("", format!("{servers} servers")),
     };
-    let headline = format!("DNS is slow or fails on {place}");
+    let headline = format!("DNS is slow or fails on {location}");
     Some(Problem::new(ProblemCode::DnsFailing, Severity::Warning, subject, &headline, text, remedy))
 }
 
@@ -309,7 +312,7 @@ mod tests {
     };
 
     fn texts(seen: &Observations) -> Vec<(Severity, String)> {
-        troubles(seen).into_iter().map(|problem| (problem.severity, problem.text)).collect()
+        problems(seen).into_iter().map(|problem| (problem.severity, problem.text)).collect()
     }
 
     /// The first voter leads. Each has a reserve of 300 MB, and this much free beside its own files of 100 MB.
@@ -323,19 +326,20 @@ mod tests {
         };
         for (number, (voter, free_mb)) in seen.voters.iter_mut().zip(free_mb).enumerate() {
             let (free_bytes, total_bytes) = (free_mb << 20, (free_mb + 100) << 20);
-            let room = VoterDiskSpace {
+            let disk_space = VoterDiskSpace {
                 free_bytes,
                 total_bytes,
                 reserve_bytes: 300 << 20,
                 ..VoterDiskSpace::default()
             };
-            let (free_bytes, wanted_bytes) = (Some(free_bytes), room.wanted_bytes(state));
-            voter.said = Some(VoterDiskAndClock {
+            let (free_bytes, wanted_bytes) =
+                (Some(free_bytes), disk_space.required_free_bytes(state));
+            voter.report = Some(VoterDiskAndClock {
                 free_bytes,
                 wanted_bytes,
                 ..VoterDiskAndClock::default()
             });
-            voter.disk_lack = DiskShortage::of_voter(&voter.label, room, state)
+            voter.disk_lack = DiskShortage::from_voter(&voter.label, disk_space, state)
                 .map(|lack| (lack, number == counted));
         }
         seen
@@ -363,18 +367,18 @@ mod tests {
             used_bytes,
             max_bytes,
             available_bytes: None,
-            degree: MemorySeverity::Short,
+            severity: MemorySeverity::Short,
         };
         seen.voters[1].memory_lack = Some(lack);
-        let [problem] = &troubles(&seen)[..] else { panic!("one") };
+        let [problem] = &problems(&seen)[..] else { panic!("one") };
         let expected = "n2 uses 512 MB of memory and may use 490 MB, so new jobs are refused.";
         assert_eq!((problem.severity, problem.text.as_str()), (Severity::Critical, expected));
-        assert!(problem.mend.contains("`queue remove-voter n2`"), "{}", problem.mend);
+        assert!(problem.remedy.contains("`queue remove-voter n2`"), "{}", problem.remedy);
         let mut alone = seen_by("n1", ["n1"]);
         alone.voters[0].memory_lack = Some(LowMemory { available_bytes: Some(9 << 20), ..lack });
-        let [problem] = &troubles(&alone)[..] else { panic!("one") };
+        let [problem] = &problems(&alone)[..] else { panic!("one") };
         assert!(problem.text.starts_with("n1's machine has only 9.0 MB"), "{}", problem.text);
-        assert!(!problem.mend.contains("remove-voter"), "{}", problem.mend);
+        assert!(!problem.remedy.contains("remove-voter"), "{}", problem.remedy);
     }
 
     #[test]
@@ -384,14 +388,14 @@ mod tests {
             used_bytes: 512 << 20,
             max_bytes: 490 << 20,
             available_bytes: None,
-            degree: MemorySeverity::Short,
+            severity: MemorySeverity::Short,
         });
         for (failed, is_advised) in [(10, false), (11, true)] {
             let activity = QueueActivity { failed, unfinished: 10, ..QueueActivity::default() };
             seen.queues = vec![(queue("mail"), activity)];
-            let [problem] = &troubles(&seen)[..] else { panic!("one") };
-            let names_discard = problem.mend.contains("`queue discard --queue mail --all`");
-            assert_eq!(names_discard, is_advised, "{}", problem.mend);
+            let [problem] = &problems(&seen)[..] else { panic!("one") };
+            let names_discard = problem.remedy.contains("`queue discard --queue mail --all`");
+            assert_eq!(names_discard, is_advised, "{}", problem.remedy);
         }
     }
 
@@ -402,7 +406,7 @@ mod tests {
             used_bytes: 160 << 20,
             max_bytes: 120 << 20,
             available_bytes: None,
-            degree: MemorySeverity::Severe,
+            severity: MemorySeverity::Severe,
         });
         let mut named_by = |memory_mb: u64, stored_mb: u64| {
             let (memory_bytes, stored_bytes) = (memory_mb << 20, stored_mb << 20);
@@ -415,9 +419,10 @@ mod tests {
                 memory_bytes,
                 stored_bytes,
             });
-            let problems = troubles(&seen).into_iter();
-            let naming = problems.filter(|it| it.mend.contains("`queue cancel -- -sum`"));
-            naming.map(|it| it.code).collect::<Vec<_>>()
+            let problems = problems(&seen).into_iter();
+            let naming =
+                problems.filter(|problem| problem.remedy.contains("`queue cancel -- -sum`"));
+            naming.map(|problem| problem.code).collect::<Vec<_>>()
         };
         assert_eq!(named_by(5, 0), []);
         assert_eq!(named_by(5, 40), [ProblemCode::DiskShort]);
@@ -442,7 +447,7 @@ mod tests {
     #[test]
     fn a_wrong_clock_is_named() {
         let mut seen = seen_by("n1", ["n1", "n2", "n3"]);
-        seen.voters[1].said = Some(VoterDiskAndClock {
+        seen.voters[1].report = Some(VoterDiskAndClock {
             ahead_ms: Some(-61_000),
             is_aside: true,
             ..VoterDiskAndClock::default()
@@ -479,7 +484,7 @@ mod tests {
     fn only_an_error_makes_a_closed_archive_a_problem() {
         let of = |detail: &str| {
             let archive = ArchiveStatus { detail: detail.to_owned(), ..ArchiveStatus::default() };
-            troubles(&Observations { archive, ..seen_by("n1", ["n1"]) }).len()
+            problems(&Observations { archive, ..seen_by("n1", ["n1"]) }).len()
         };
         assert_eq!(of("the archive is off: its files are damaged"), 1);
         assert_eq!([of("this node keeps no archive"), of("the archive is opening")], [0, 0]);

@@ -120,7 +120,7 @@ pub(super) struct VoterStatus {
     /// Whether the voter hasn't responded to this node for some seconds.
     pub(super) is_silent: bool,
     /// The voter's own report of its disk and clock, if it responds.
-    pub(super) said: Option<VoterDiskAndClock>,
+    pub(super) report: Option<VoterDiskAndClock>,
     /// How far the voter's wall clock is ahead of this node's, ms.
     pub(super) clock_ms: Option<i64>,
     /// How long the voter's disk takes to fsync the log, ms, if that is slow.
@@ -133,38 +133,40 @@ pub(super) struct VoterStatus {
 
 impl Observations {
     /// The node's knowledge, with the queues as of their last check.
-    pub(super) fn of(node: &Node, history: &GrowthHistory) -> Self {
+    pub(super) fn new(node: &Node, history: &GrowthHistory) -> Self {
         let (shared, health, lagging) = (&node.shared, &node.health, &node.lagging);
         let status = shared.replica.status_now();
         let (short_of_memory, short_of_disk) = (health.short_of_memory(), health.short_of_disk());
         let disk_of = |peer: &Peer| {
             if peer.id == status.me.id {
-                health.disk().room()
+                health.disk().disk_space()
             } else {
-                health.of(peer.id).filter(|it| !it.is_silent())?.room.disk
+                health.get(peer.id).filter(|record| !record.is_silent())?.resources.disk
             }
         };
         let disks = status.voters.iter().filter_map(|peer| {
             let disk = disk_of(peer)?;
             Some((peer.label.clone(), disk.total_bytes, disk.needed_bytes(health.footprint())))
         });
-        let growth = history.record(Sample::of(node, &disks.collect::<Vec<_>>()));
+        let growth = history.record(Sample::new(node, &disks.collect::<Vec<_>>()));
         let voter = |peer: &Peer| {
             let is_me = peer.id == status.me.id;
-            let (known, disk) = (health.of(peer.id).filter(|_| !is_me), disk_of(peer));
+            let (known, disk) = (health.get(peer.id).filter(|_| !is_me), disk_of(peer));
             VoterStatus {
                 label: peer.label.clone(),
                 is_me,
                 is_silent: known.is_some_and(|known| known.is_silent()),
-                said: if is_me {
+                report: if is_me {
                     Some(health.own())
                 } else {
-                    known.and_then(|it| it.recent_report())
+                    known.and_then(|record| record.recent_report())
                 },
                 clock_ms: known.and_then(|known| known.clock_ms),
                 slow_sync_ms: health.slow_sync_ms(peer.id),
                 disk_lack: disk
-                    .and_then(|room| DiskShortage::of_voter(&peer.label, room, health.footprint()))
+                    .and_then(|disk_space| {
+                        DiskShortage::from_voter(&peer.label, disk_space, health.footprint())
+                    })
                     .map(|lack| (lack, short_of_disk.iter().any(|(short, _)| short.id == peer.id))),
                 memory_lack: short_of_memory
                     .iter()
@@ -174,19 +176,23 @@ impl Observations {
         };
         let mut voters: Vec<_> = status.voters.iter().map(voter).collect();
         voters.sort_by(|one, other| one.label.cmp(&other.label));
-        let erased = shared.replica.look(|machine| machine.state().erased().clone());
+        let erased = shared.replica.read_machine(|machine| machine.state().erased().clone());
         let failing = shared.observers.failures().visible(&erased);
         let missing_tasks = shared.observers.failures().missing_tasks.by_queue();
         let here = WallMs(node.shared.clock.wall_ms());
-        let (now, dead_letters, late) = shared.replica.look(|machine| {
+        let (now, dead_letters, late) = shared.replica.read_machine(|machine| {
             let state = machine.state();
             let now = state.wall().max(here);
             (now, state.dead_letters(), late(state, now))
         });
-        let is_short = voters.iter().any(|it| it.memory_lack.is_some() || it.disk_lack.is_some());
-        let pins = is_short.then(|| shared.replica.look(|it| it.whole()?.largest_pins())).flatten();
+        let is_short = voters.iter().any(|voter_status| {
+            voter_status.memory_lack.is_some() || voter_status.disk_lack.is_some()
+        });
+        let pins = is_short
+            .then(|| shared.replica.read_machine(|machine| machine.loaded_state()?.largest_pins()))
+            .flatten();
         let others = shared.peers.all().into_iter();
-        let others = others.filter_map(|peer| Some((peer.label, health.dns().of(peer.id)?)));
+        let others = others.filter_map(|peer| Some((peer.label, health.dns().get(peer.id)?)));
         let own = health.dns().own().map(|lookup| (status.me.label.clone(), lookup));
         let mut dns: Vec<_> = others.chain(own).collect();
         dns.sort_by(|one, other| one.0.cmp(&other.0));
@@ -210,13 +216,15 @@ impl Observations {
             gossip: node.gossip_watch.as_deref().map(GossipMonitor::problems).unwrap_or_default(),
             dns,
             changes: node.leader_changes.last(),
-            queues: node.queues.work(),
+            queues: node.queues.activities(),
             dead_letters: Some(dead_letters),
-            id_growth: IdGrowth::of(node, now, growth.ended_per_minute()),
+            id_growth: IdGrowth::new(node, now, growth.ended_per_minute()),
             growth: Some(growth),
             dominant_id_bytes: retention::dominant_id_bytes(node),
             pins,
-            stopped: shared.replica.look(|machine| machine.state().stopped_jobs(STOPPED_MAX)),
+            stopped: shared
+                .replica
+                .read_machine(|machine| machine.state().stopped_jobs(STOPPED_MAX)),
             failing,
             missing_tasks,
             archive: node.archive.status(),
@@ -231,8 +239,12 @@ impl Observations {
 /// The schedules whose next time is more than [`LATE_MS`] ago.
 fn late(state: &State, now: WallMs) -> Vec<LateSchedule> {
     let before = WallMs(now.0.saturating_sub(LATE_MS));
-    let late = state.due_schedules(before, LATE_MAX).into_iter().filter_map(|it| {
-        Some(LateSchedule { since: it.next?, queue: it.job.queue, schedule: it.name })
+    let late = state.due_schedules(before, LATE_MAX).into_iter().filter_map(|schedule| {
+        Some(LateSchedule {
+            since: schedule.next?,
+            queue: schedule.job.queue,
+            schedule: schedule.name,
+        })
     });
     late.collect()
 }
@@ -246,7 +258,7 @@ pub(super) mod tests {
         let voter = |label: &str| VoterStatus {
             label: label.to_owned(),
             is_me: label == me,
-            said: Some(VoterDiskAndClock::default()),
+            report: Some(VoterDiskAndClock::default()),
             ..VoterStatus::default()
         };
         Observations {

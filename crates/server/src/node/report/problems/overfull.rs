@@ -15,7 +15,7 @@ const EXTRA_BYTES: u64 = 4 << 20;
 /// The most queues that are reported.
 const NAMED_MAX: usize = 5;
 
-pub(super) fn troubles(seen: &Observations) -> Vec<Problem> {
+pub(super) fn problems(seen: &Observations) -> Vec<Problem> {
     seen.queues.iter().filter_map(|(name, queue)| overfull(name, queue)).take(NAMED_MAX).collect()
 }
 

@@ -21,22 +21,22 @@ pub struct Overview {
     /// The voters and the leader.
     pub summary: String,
     /// All problems that this node knows, the most urgent first.
-    pub troubles: Vec<Problem>,
+    pub problems: Vec<Problem>,
     /// The headline in place of one queue's failed jobs, if other queues have some too.
     all_failed: Option<String>,
 }
 
 impl Overview {
-    pub(in crate::node) fn of(node: &Node, onsets: &ProblemStartTimes) -> Self {
+    pub(in crate::node) fn new(node: &Node, onsets: &ProblemStartTimes) -> Self {
         node.queues.maybe_check();
-        let seen = Observations::of(node, &onsets.history);
-        let troubles = onsets.troubles(&seen);
-        let failed = || seen.queues.iter().map(|it| it.1.failed).filter(|failed| *failed > 0);
+        let seen = Observations::new(node, &onsets.history);
+        let problems = onsets.problems(&seen);
+        let failed = || seen.queues.iter().map(|entry| entry.1.failed).filter(|failed| *failed > 0);
         let (jobs, queues) = (failed().sum::<u64>(), failed().count());
         let all_failed =
             (queues > 1).then(|| format!("{jobs} jobs of {queues} queues have failed"));
         let summary = format!("{}. {}.", voters(&seen), leader(&seen));
-        Self { headline: without_problems(&seen), summary, troubles, all_failed }.with([], seen.now)
+        Self { headline: without_problems(&seen), summary, problems, all_failed }.with([], seen.now)
     }
 
     /// The problems with jobs, as if these were the only queues. The whole overview names only the worst few.
@@ -45,24 +45,24 @@ impl Overview {
         onsets: &ProblemStartTimes,
         is_wanted: impl Fn(&QueueName) -> bool,
     ) -> Vec<Problem> {
-        let mut seen = Observations::of(node, &onsets.history);
+        let mut seen = Observations::new(node, &onsets.history);
         seen.queues.retain(|(name, _)| is_wanted(name));
         seen.failing.retain(|(name, _)| is_wanted(name));
         seen.missing_tasks.retain(|(name, _)| is_wanted(name));
-        in_order(work::troubles(&seen), seen.now)
+        in_order(work::problems(&seen), seen.now)
     }
 
     /// Adds problems that only the server around the node knows.
     #[must_use]
     pub fn with(mut self, more: impl IntoIterator<Item = Problem>, now: WallMs) -> Self {
-        self.troubles.extend(more);
-        let troubles = in_order(self.troubles, now);
-        let headline = troubles.first().map_or(self.headline, |first| {
+        self.problems.extend(more);
+        let problems = in_order(self.problems, now);
+        let headline = problems.first().map_or(self.headline, |first| {
             let is_of_one_queue =
                 first.code == ProblemCode::DeadLetters && !first.subject.is_empty();
             self.all_failed.as_ref().filter(|_| is_of_one_queue).unwrap_or(&first.headline).clone()
         });
-        Self { headline, troubles, ..self }
+        Self { headline, problems, ..self }
     }
 }
 
@@ -114,13 +114,13 @@ mod tests {
 
     #[test]
     fn the_first_leader_may_have_led_for_longer() {
-        let said = |cause| {
+        let describe = |cause| {
             let seen = seen_by("n1", ["n1", "n2", "n3"]);
             let (leader, at_ms) = ("n2".to_owned(), seen.now.0 - 900_000);
             let change = LeaderChange { term: 2, leader: leader.clone(), at_ms, gap_ms: 0, cause };
             super::leader(&Observations { leader: Some(leader), changes: vec![change], ..seen })
         };
-        assert_eq!(said(LeaderChangeCause::Crash), "n2 has led for 15 min");
-        assert_eq!(said(LeaderChangeCause::Start), "n2 has led for at least 15 min");
+        assert_eq!(describe(LeaderChangeCause::Crash), "n2 has led for 15 min");
+        assert_eq!(describe(LeaderChangeCause::Start), "n2 has led for at least 15 min");
     }
 }

@@ -8,7 +8,7 @@ use super::{
     gossip, machines,
     observations::Observations,
     replicas, retention,
-    text::{bytes, compared_bytes, within},
+    text::{bytes, compared_bytes, truncate_line},
     tokens, voters, work,
 };
 use crate::node::{
@@ -126,7 +126,7 @@ pub struct Problem {
     /// A description of the problem: a sentence.
     pub text: String,
     /// The way to fix it: a sentence, with the command if there is one.
-    pub mend: String,
+    pub remedy: String,
     /// For a memory or disk that is filling: the time until new jobs are refused.
     pub full_in: Option<Duration>,
 }
@@ -139,9 +139,9 @@ impl Problem {
         subject: &str,
         headline: &str,
         text: String,
-        mend: String,
+        remedy: String,
     ) -> Self {
-        let (subject, headline) = (subject.to_owned(), within(headline, HEADLINE_MAX));
+        let (subject, headline) = (subject.to_owned(), truncate_line(headline, HEADLINE_MAX));
         Self {
             code,
             severity,
@@ -150,7 +150,7 @@ impl Problem {
             since: None,
             grew_at: None,
             text,
-            mend,
+            remedy,
             full_in: None,
         }
     }
@@ -182,32 +182,32 @@ pub(super) fn is_recent(at: Option<WallMs>, now: WallMs) -> bool {
 }
 
 /// Sorts problems by severity, then the recent ones first, then by their codes.
-pub(super) fn in_order(mut troubles: Vec<Problem>, now: WallMs) -> Vec<Problem> {
-    troubles.sort_by_key(|problem| {
+pub(super) fn in_order(mut problems: Vec<Problem>, now: WallMs) -> Vec<Problem> {
+    problems.sort_by_key(|problem| {
         let is_recent = is_recent(problem.grew_at.max(problem.since), now);
         // Jobs that fail for good now are more urgent than jobs that are retried or wait.
         let is_losing = is_recent && problem.code == ProblemCode::DeadLetters;
-        let place = if is_losing { ProblemCode::JobsFailing } else { problem.code };
-        (problem.severity, !is_recent, place, !is_losing)
+        let rank = if is_losing { ProblemCode::JobsFailing } else { problem.code };
+        (problem.severity, !is_recent, rank, !is_losing)
     });
-    troubles
+    problems
 }
 
 /// All current problems, the most severe first.
-pub(super) fn troubles(seen: &Observations) -> Vec<Problem> {
-    let mut troubles = work::troubles(seen);
-    troubles.extend(tokens::troubles(seen));
-    troubles.extend(retention::troubles(seen));
-    troubles.extend(super::filling::trouble(seen, ProblemCode::DiskFilling));
-    for problem in troubles.iter_mut().filter(|_| seen.leader.is_none()) {
-        "This can only be fixed once there is a leader.".clone_into(&mut problem.mend);
+pub(super) fn problems(seen: &Observations) -> Vec<Problem> {
+    let mut problems = work::problems(seen);
+    problems.extend(tokens::problems(seen));
+    problems.extend(retention::problems(seen));
+    problems.extend(super::filling::warning(seen, ProblemCode::DiskFilling));
+    for problem in problems.iter_mut().filter(|_| seen.leader.is_none()) {
+        "This can only be fixed once there is a leader.".clone_into(&mut problem.remedy);
     }
-    troubles.extend(
-        [voters::troubles(seen), machines::troubles(seen), replicas::troubles(seen)].concat(),
+    problems.extend(
+        [voters::problems(seen), machines::problems(seen), replicas::problems(seen)].concat(),
     );
-    troubles.extend(gossip::troubles(seen));
-    troubles.sort_by_key(|problem| (problem.severity, problem.code));
-    troubles
+    problems.extend(gossip::problems(seen));
+    problems.sort_by_key(|problem| (problem.severity, problem.code));
+    problems
 }
 
 /// A voter's disk is nearly full.
@@ -219,17 +219,17 @@ pub struct DiskShortage {
     pub free_bytes: u64,
     /// The free space that it requires for new jobs, bytes.
     pub wanted_bytes: u64,
-    pub(super) room: VoterDiskSpace,
+    pub(super) disk_space: VoterDiskSpace,
     pub(super) pressure: Pressure,
 }
 
 impl std::fmt::Display for DiskShortage {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let (node, (free, wanted)) =
+        let (node, (free, required)) =
             (&self.node, compared_bytes(self.free_bytes, self.wanted_bytes));
-        match self.room.lacks_files {
+        match self.disk_space.lacks_files {
             _ if self.free_bytes < self.wanted_bytes => {
-                write!(f, "the disk of {node} has {free} free and needs {wanted}")
+                write!(f, "the disk of {node} has {free} free and needs {required}")
             }
             Some(InodesOrDescriptors::Inodes) => {
                 write!(f, "the disk of {node} has almost no free inodes")
@@ -275,7 +275,7 @@ impl std::fmt::Display for MemoryShortage {
 }
 
 impl MemoryShortage {
-    pub(super) fn of_voter(
+    pub(super) fn from_voter(
         node: &str,
         lack: LowMemory,
         is_only_voter: bool,
@@ -311,49 +311,57 @@ impl MemoryShortage {
     }
 
     /// The shortage of memory that makes the cluster refuse adds, as far as this node knows.
-    pub(in crate::node) fn of(node: &Node) -> Option<Self> {
+    pub(in crate::node) fn from_node(node: &Node) -> Option<Self> {
         let (voter, lack) = node.health.short_of_memory().into_iter().next()?;
         let is_only_voter = node.shared.peers.me_and_voters().1.len() == 1;
-        Some(Self::of_voter(&voter.label, lack, is_only_voter, retention::dominant_id_bytes(node)))
+        Some(Self::from_voter(
+            &voter.label,
+            lack,
+            is_only_voter,
+            retention::dominant_id_bytes(node),
+        ))
     }
 }
 
 impl DiskShortage {
     /// The shortage of a voter's disk with this state; `None` if it has enough space.
-    pub(in crate::node) fn of_voter(
+    pub(in crate::node) fn from_voter(
         node: &str,
-        room: VoterDiskSpace,
+        disk_space: VoterDiskSpace,
         state: DiskFootprint,
     ) -> Option<Self> {
-        let (free_bytes, wanted_bytes, pressure) =
-            (room.free_bytes, room.wanted_bytes(state), room.pressure(state, 0));
+        let (free_bytes, wanted_bytes, pressure) = (
+            disk_space.free_bytes,
+            disk_space.required_free_bytes(state),
+            disk_space.pressure(state, 0),
+        );
         (pressure >= Pressure::NoAdds).then(|| Self {
             node: node.to_owned(),
             free_bytes,
             wanted_bytes,
-            room,
+            disk_space,
             pressure,
         })
     }
 
     /// The shortage of this node's own disk. `label` is the node's name.
-    pub(in crate::node) fn of_own(node: &Node, label: &str) -> Option<Self> {
-        Self::of_voter(label, node.health.disk().room()?, node.health.footprint())
+    pub(in crate::node) fn from_local_disk(node: &Node, label: &str) -> Option<Self> {
+        Self::from_voter(label, node.health.disk().disk_space()?, node.health.footprint())
     }
 
     /// The shortage that makes the cluster refuse adds, as far as this node knows.
-    pub(in crate::node) fn of(node: &Node) -> Option<Self> {
-        let (voter, room) = node.health.short_of_disk().pop()?;
-        Self::of_voter(&voter.label, room, node.health.footprint())
+    pub(in crate::node) fn from_node(node: &Node) -> Option<Self> {
+        let (voter, disk_space) = node.health.short_of_disk().pop()?;
+        Self::from_voter(&voter.label, disk_space, node.health.footprint())
     }
 
     /// The ways to fix it, as a sentence.
     pub fn remedy(&self) -> String {
         let node = &self.node;
-        if self.lacking_files().is_some() || self.room.is_crowded() {
+        if self.lacking_files().is_some() || self.disk_space.is_crowded() {
             return self.local_remedy();
         }
-        let stop = if self.room.is_stalled {
+        let stop = if self.disk_space.is_stalled {
             format!(" While {node} is stopped, its disk doesn't limit the queue.")
         } else {
             String::new()
@@ -365,7 +373,7 @@ impl DiskShortage {
 
     /// The kind of files that the voter lacks, if it has enough bytes.
     fn lacking_files(&self) -> Option<InodesOrDescriptors> {
-        self.room.lacks_files.filter(|_| self.free_bytes >= self.wanted_bytes)
+        self.disk_space.lacks_files.filter(|_| self.free_bytes >= self.wanted_bytes)
     }
 
     /// The ways to fix it on the server's own machine, as a sentence. They need no leader.
@@ -391,11 +399,11 @@ mod tests {
     #[test]
     fn the_worst_comes_first_and_nothing_wrong_is_nothing() {
         let well = seen_by("n1", ["n1", "n2", "n3"]);
-        assert_eq!(troubles(&well), []);
+        assert_eq!(problems(&well), []);
         let detail = "the archive is off: no room".to_owned();
         let archive = ArchiveStatus { detail, ..ArchiveStatus::default() };
         let bad = Observations { archive, leader: None, ..well };
-        let codes: Vec<_> = troubles(&bad).iter().map(|problem| problem.code.as_str()).collect();
+        let codes: Vec<_> = problems(&bad).iter().map(|problem| problem.code.as_str()).collect();
         assert_eq!(codes, ["no_leader", "archive_off"]);
     }
 
@@ -407,7 +415,7 @@ mod tests {
             Problem::new(code, severity, "", "", String::new(), String::new()).dated(old, grew_at)
         };
         let warning = |code, grew_at| problem(code, Severity::Warning, grew_at);
-        let troubles = vec![
+        let problems = vec![
             warning(QueueUnattended, None),
             warning(JobsFailing, Some(now)),
             warning(DeadLetters, old),
@@ -415,7 +423,7 @@ mod tests {
             warning(VoterLagging, None).dated(Some(now), None),
             problem(NoLeader, Severity::Critical, None),
         ];
-        let codes: Vec<_> = in_order(troubles, now).iter().map(|problem| problem.code).collect();
+        let codes: Vec<_> = in_order(problems, now).iter().map(|problem| problem.code).collect();
         let expected =
             [NoLeader, VoterLagging, DeadLetters, JobsFailing, QueueUnattended, DeadLetters];
         assert_eq!(codes, expected);

@@ -14,7 +14,7 @@ const SQS_WITHIN_MS: u64 = 3_600_000;
 /// The most queues that are reported for each mistake.
 const NAMED_MAX: usize = 5;
 
-pub(super) fn troubles(seen: &Observations) -> Vec<Problem> {
+pub(super) fn problems(seen: &Observations) -> Vec<Problem> {
     let all = || seen.queues.iter();
     let targets = all()
         .filter_map(|(name, queue)| unusable_target(seen, name, queue.dead_letters_to.as_ref()?));

@@ -13,7 +13,7 @@ use crate::node::{common::RemedyCommand, health::LogUpgradeStatus, peers::Stage}
 /// The section of the manual with the recovery steps.
 const MANUAL: &str = "\"Servers have different data\" in docs/recover.md";
 
-pub(super) fn troubles(seen: &Observations) -> Vec<Problem> {
+pub(super) fn problems(seen: &Observations) -> Vec<Problem> {
     let stalled = seen.stalled.iter().map(|(peer, stage)| stalled(seen, &peer.label, *stage));
     let outvoted = seen.divergence.outvoted.iter().map(|peer| outvoted(seen, peer));
     let clusters = seen.other_cluster.as_ref().map(two_clusters);

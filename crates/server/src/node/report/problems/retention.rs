@@ -42,15 +42,18 @@ pub(super) struct IdGrowth {
 
 impl IdGrowth {
     /// `None` without a memory limit.
-    pub(super) fn of(node: &Node, now: WallMs, ended_per_minute: u64) -> Option<Self> {
+    pub(super) fn new(node: &Node, now: WallMs, ended_per_minute: u64) -> Option<Self> {
         let me = node.shared.replica.status().borrow().me.label.clone();
-        let own = node.health.memory().use_now().map(|it| (it.max_bytes, me));
+        let own = node.health.memory().use_now().map(|memory_use| (memory_use.max_bytes, me));
         // Whole jobs fill a server long before ids do. It then reports its limit.
         let others = node.health.evicting_for_memory();
         let evicting = others.first().map(|(peer, _)| peer.label.clone());
-        let smallest =
-            others.into_iter().map(|(peer, it)| (it.max_bytes, peer.label)).chain(own).min()?;
-        node.shared.replica.look(|machine| {
+        let smallest = others
+            .into_iter()
+            .map(|(peer, low_memory)| (low_memory.max_bytes, peer.label))
+            .chain(own)
+            .min()?;
+        node.shared.replica.read_machine(|machine| {
             let window = Window::until(WallMs(now.0.saturating_sub(STEP_MS)), STEP_MS, STEPS);
             let per_minute = machine.statistics().rates(STEP_MS)?.sum_of(None, window).completed;
             Some(Self {
@@ -112,7 +115,8 @@ impl IdGrowth {
             bytes(free_bytes),
         );
         // Existing ids keep their deadlines, so new ones must fit beside them.
-        let fitting = |bytes| CHOICES.into_iter().find(|it| needed(it.0 * 60_000) <= bytes / 4 * 3);
+        let fitting =
+            |bytes| CHOICES.into_iter().find(|entry| needed(entry.0 * 60_000) <= bytes / 4 * 3);
         let shorten =
             |words: String| format!("keep finished jobs for less time (`queue retention {words}`)");
         let more_memory = format!("give {server} more memory");
@@ -138,20 +142,20 @@ impl IdGrowth {
 
 /// The memory of the tombstones, bytes, if they take most of the state's, and a shorter retention would help.
 pub(super) fn dominant_id_bytes(node: &Node) -> Option<u64> {
-    node.shared.replica.look(|machine| {
+    node.shared.replica.read_machine(|machine| {
         let state = machine.state();
         let RetentionView { tombstone_bytes, can_shorten, .. } = state.retention();
         (can_shorten && 2 * tombstone_bytes > state.weight()).then_some(tombstone_bytes)
     })
 }
 
-pub(super) fn troubles(seen: &Observations) -> Option<Problem> {
+pub(super) fn problems(seen: &Observations) -> Option<Problem> {
     let is_full = seen.voters.iter().any(|voter| voter.memory_lack.is_some());
     let growth = seen.id_growth.as_ref().filter(|_| !is_full)?;
     let forecasts =
-        growth.problem().into_iter().chain(filling::trouble(seen, ProblemCode::MemoryFilling));
+        growth.problem().into_iter().chain(filling::warning(seen, ProblemCode::MemoryFilling));
     forecasts
-        .min_by_key(|it| it.full_in.unwrap_or(Duration::MAX))
+        .min_by_key(|problem| problem.full_in.unwrap_or(Duration::MAX))
         .or_else(|| growth.retention_problem())
 }
 
@@ -180,7 +184,10 @@ mod tests {
     fn early_eviction_is_a_problem_with_a_longer_retention() {
         let evicting = |minutes| IdGrowth { evicting: Some("n1".into()), ..growth(0, minutes, 0) };
         let all = [evicting(60), growth(0, 1440, 0), evicting(1440)];
-        assert_eq!(all.map(|it| it.retention_problem().is_some()), [false, false, true]);
+        assert_eq!(
+            all.map(|id_growth| id_growth.retention_problem().is_some()),
+            [false, false, true]
+        );
     }
 
     #[test]
@@ -210,7 +217,7 @@ mod tests {
             (20_000, 5, 0, "lasts, give n1 more memory."),
         ] {
             let problem = problem(per_second, minutes, tombstones).unwrap();
-            assert!(problem.mend.contains(remedy), "{problem:?}");
+            assert!(problem.remedy.contains(remedy), "{problem:?}");
         }
         assert!(problem(5000, 60, 0).unwrap().text.contains("In about 28 min"));
     }

@@ -12,7 +12,7 @@ use tokio::time::sleep;
 use super::{
     filling::GrowthHistory,
     observations::Observations,
-    problem::{Problem, ProblemCode, in_order, troubles},
+    problem::{Problem, ProblemCode, in_order, problems},
 };
 use crate::node::components::Node;
 
@@ -22,7 +22,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// The time at which this node first saw each of the current problems, by their code and subject.
 #[derive(Debug, Default)]
 pub(in crate::node) struct ProblemStartTimes {
-    onsets: Mutex<BTreeMap<(ProblemCode, String), WallMs>>,
+    start_times: Mutex<BTreeMap<(ProblemCode, String), WallMs>>,
     /// What the earlier checks saw of memory and disks.
     pub(super) history: GrowthHistory,
 }
@@ -33,22 +33,23 @@ impl ProblemStartTimes {
         loop {
             sleep(CHECK_INTERVAL).await;
             let Some(node) = node.upgrade() else { return };
-            self.troubles(&Observations::of(&node, &self.history));
+            self.problems(&Observations::new(&node, &self.history));
         }
     }
 
     /// Returns the current problems with their times, the most urgent first. Forgets the problems that have ended.
-    pub(super) fn troubles(&self, seen: &Observations) -> Vec<Problem> {
-        let mut troubles = troubles(seen);
-        let mut onsets = self.onsets.lock().expect("nothing panics while the onsets are locked");
+    pub(super) fn problems(&self, seen: &Observations) -> Vec<Problem> {
+        let mut problems = problems(seen);
+        let mut onsets =
+            self.start_times.lock().expect("nothing panics while the onsets are locked");
         let before = std::mem::take(&mut *onsets);
-        for problem in &mut troubles {
+        for problem in &mut problems {
             let key = (problem.code, problem.subject.clone());
             let onset = before.get(&key).copied().unwrap_or(seen.now);
             onsets.insert(key, onset);
             problem.since.get_or_insert(onset);
         }
-        in_order(troubles, seen.now)
+        in_order(problems, seen.now)
     }
 }
 
@@ -61,8 +62,8 @@ mod tests {
         let onsets = ProblemStartTimes::default();
         let since = |now, leader: Option<&str>| {
             let (now, leader) = (WallMs(now), leader.map(str::to_owned));
-            let troubles = onsets.troubles(&Observations { leader, now, ..seen_by("n1", ["n1"]) });
-            troubles.first().and_then(|problem| problem.since).map(|since| since.0)
+            let problems = onsets.problems(&Observations { leader, now, ..seen_by("n1", ["n1"]) });
+            problems.first().and_then(|problem| problem.since).map(|since| since.0)
         };
         let times = [since(1, None), since(2, None), since(3, Some("n1")), since(4, None)];
         assert_eq!(times, [Some(1), Some(1), None, Some(4)]);

@@ -12,7 +12,7 @@ use crate::node::common::RemedyCommand;
 /// The most queues, and the most missed steps, that the problem names.
 const NAMED_MAX: usize = 5;
 
-pub(super) fn troubles(seen: &Observations) -> Vec<Problem> {
+pub(super) fn problems(seen: &Observations) -> Vec<Problem> {
     let (total, oldest) = &seen.stopped;
     let Some(example) = oldest.first() else { return Vec::new() };
 
@@ -56,7 +56,7 @@ mod tests {
     }
 
     fn problems(total: usize, oldest: Vec<StoppedJob>) -> Vec<Problem> {
-        troubles(&Observations { stopped: (total, oldest), ..seen_by("n1", ["n1"]) })
+        super::problems(&Observations { stopped: (total, oldest), ..seen_by("n1", ["n1"]) })
     }
 
     #[test]
@@ -72,7 +72,7 @@ mod tests {
         );
         assert_eq!(problem.headline, "1 workflow is stopped");
         assert_eq!(problem.since, Some(WallMs(7)));
-        assert!(problem.mend.contains("`queue why o1`"), "{problem:?}");
+        assert!(problem.remedy.contains("`queue why o1`"), "{problem:?}");
     }
 
     #[test]

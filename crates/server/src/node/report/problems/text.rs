@@ -59,21 +59,21 @@ pub(super) fn quoted(text: &str) -> String {
 
 /// A name of a queue, node or schedule, shortened to 32 characters so that it fits into a headline.
 pub(super) fn short(name: &str) -> String {
-    within(name, 32)
+    truncate_line(name, 32)
 }
 
 /// A text in one line of at most `chars_max` characters, including the mark that it was cut.
-pub(super) fn within(text: &str, chars_max: usize) -> String {
+pub(super) fn truncate_line(text: &str, chars_max: usize) -> String {
     let fits = text.chars().count() <= chars_max;
     line(text, if fits { chars_max } else { chars_max - 1 })
 }
 
 /// The first `chars_max` characters of a text without control characters, and a mark if there are more.
 fn line(text: &str, chars_max: usize) -> String {
-    let plain = |letter: char| if letter.is_control() { ' ' } else { letter };
-    let mut letters = text.trim().chars().map(plain);
-    let mut line: String = letters.by_ref().take(chars_max).collect();
-    if letters.next().is_some() {
+    let plain = |character: char| if character.is_control() { ' ' } else { character };
+    let mut characters = text.trim().chars().map(plain);
+    let mut line: String = characters.by_ref().take(chars_max).collect();
+    if characters.next().is_some() {
         line.push('…');
     }
     line

@@ -33,12 +33,12 @@ pub struct TokenExpiry {
 impl TokenExpiry {
     /// The ends of all tokens that are in use and expire, the earliest first.
     pub fn all(access: &AccessControl, now: WallMs) -> Vec<Self> {
-        let mut ends: Vec<_> = access.tokens().filter_map(|token| Self::of(token, now)).collect();
+        let mut ends: Vec<_> = access.tokens().filter_map(|token| Self::new(token, now)).collect();
         ends.sort_by_key(|end| end.left_ms);
         ends
     }
 
-    fn of(token: &TokenRecord, WallMs(now): WallMs) -> Option<Self> {
+    fn new(token: &TokenRecord, WallMs(now): WallMs) -> Option<Self> {
         let (WallMs(end), WallMs(used)) = token.expires_at.zip(token.last_used_at)?;
         let notice_ms =
             (end.saturating_sub(token.created_at.0) / 5).clamp(NOTICE_MS.0, NOTICE_MS.1);
@@ -50,7 +50,7 @@ impl TokenExpiry {
     }
 }
 
-pub(super) fn troubles(seen: &Observations) -> Option<Problem> {
+pub(super) fn problems(seen: &Observations) -> Option<Problem> {
     let due: Vec<_> = seen.token_ends.iter().filter(|end| end.due <= seen.now).collect();
     let left = |end: &TokenExpiry| span(Duration::from_millis(end.left_ms));
     let first = *due.first()?;
@@ -64,15 +64,21 @@ pub(super) fn troubles(seen: &Observations) -> Option<Problem> {
         "Access tokens that are in use expire soon: {}{more}. Their calls will then be refused.",
         named.collect::<Vec<_>>().join(", ")
     );
-    let mend = format!(
+    let remedy = format!(
         "`queue token list` shows its rights. Create a token with another name and the same rights, and give it to the programs. \
          Then run {}.",
         RemedyCommand::on("token revoke", &name)
     );
     let headline = format!("The access token {} expires in {}", short(&name), left(first));
     let subject = if due.len() == 1 { &*name } else { "" };
-    let problem =
-        Problem::new(ProblemCode::TokenExpiring, Severity::Warning, subject, &headline, text, mend);
+    let problem = Problem::new(
+        ProblemCode::TokenExpiring,
+        Severity::Warning,
+        subject,
+        &headline,
+        text,
+        remedy,
+    );
     let times = || due.iter().map(|end| end.due);
     Some(problem.dated(times().min(), times().max()))
 }
@@ -98,8 +104,8 @@ mod tests {
                 last_used_at: used.map(at),
                 is_exposed: false,
             };
-            let token_ends = TokenExpiry::of(&token, at(now)).into_iter().collect();
-            troubles(&Observations { token_ends, now: at(now), ..seen_by("n1", ["n1"]) }).is_some()
+            let token_ends = TokenExpiry::new(&token, at(now)).into_iter().collect();
+            problems(&Observations { token_ends, now: at(now), ..seen_by("n1", ["n1"]) }).is_some()
         };
         for (end, due) in [(90 * DAY, 76 * DAY), (10 * DAY, 8 * DAY), (3, 2)] {
             assert!(!is_reported(Some(end), Some(due - 1), due - 1), "{end}");

@@ -12,24 +12,24 @@ use crate::node::{
     common::RemedyCommand,
     health::{LaggingVoter, SAME_KEY},
     peers::LeaderChangeCause,
-    report::status::way_out,
+    report::status::remedy_for,
 };
 
 /// More lost leaders than this, within this time, are reported.
 const LOSSES_MAX: usize = 2;
 const LOSSES_WITHIN_MS: u64 = 600_000;
 
-pub(super) fn troubles(seen: &Observations) -> Vec<Problem> {
+pub(super) fn problems(seen: &Observations) -> Vec<Problem> {
     if seen.role == Role::Fresh {
         return vec![in_no_cluster(seen)];
     }
     if let Some(problem) = joining(seen) {
         return vec![problem];
     }
-    let of_voters = seen.lagging.iter().map(|voter| of_voter(seen, voter));
+    let of_voters = seen.lagging.iter().map(|voter| voter_problem(seen, voter));
     no_leader(seen)
         .into_iter()
-        .chain(alone(seen))
+        .chain(isolated_node_problem(seen))
         .chain(of_voters)
         .chain(leaders_lost(seen))
         .collect()
@@ -44,7 +44,7 @@ fn in_no_cluster(seen: &Observations) -> Problem {
         label,
         &format!("{} isn't in a cluster yet", short(label)),
         format!("{label} isn't in a cluster yet, so it accepts no jobs: {obstacle}."),
-        way_out(&seen.me, &obstacle),
+        remedy_for(&seen.me, &obstacle),
     )
 }
 
@@ -58,17 +58,17 @@ fn joining(seen: &Observations) -> Option<Problem> {
         me,
         &format!("{} isn't a voter yet", short(me)),
         format!("{me} isn't a voter yet: {status}."),
-        way_out(&seen.me, &Obstacle::AutoJoin(status)),
+        remedy_for(&seen.me, &Obstacle::AutoJoin(status)),
     ))
 }
 
 /// Reports a node that is a cluster of its own, although its options name others.
-fn alone(seen: &Observations) -> Option<Problem> {
+fn isolated_node_problem(seen: &Observations) -> Option<Problem> {
     let [VoterStatus { label, is_me: true, .. }] = &seen.voters[..] else { return None };
     (seen.founders > 1).then(|| {
         let add = |peer| RemedyCommand::on_peer("add-voter", peer).to_string();
         let commands: Vec<_> = seen.waiting.iter().map(add).collect();
-        let mend = if commands.is_empty() {
+        let remedy = if commands.is_empty() {
             "Unless the others have jobs that you need, start them with empty data directories. `queue status` then prints the commands that add them.".to_owned()
         } else {
             format!("Add the servers that wait: {}.", names(commands.iter().map(String::as_str)))
@@ -82,7 +82,7 @@ fn alone(seen: &Observations) -> Option<Problem> {
                 "{label} is a cluster of its own, but its settings name {} servers. The others don't see its jobs.",
                 seen.founders
             ),
-            mend,
+            remedy,
         )
     })
 }
@@ -111,15 +111,15 @@ fn no_leader(seen: &Observations) -> Option<Problem> {
     let is_explained = !seen.divergence.differing.is_empty()
         || !seen.stalled.is_empty()
         || seen.other_cluster.is_some();
-    let (text, mend) = if is_explained {
+    let (text, remedy) = if is_explained {
         let text = format!("{me} hears no leader, so its requests wait.");
         (text, "Fix the other critical problems.".to_owned())
     } else if seen.to_spare.is_some() {
         let text = "There is no leader, so all requests wait. A majority of the voters answers and should elect a \
                     leader within seconds.";
-        let mend = "If this lasts, check the voters' logs, the network between them, and their disks: an election needs a quick fsync. \
+        let remedy = "If this lasts, check the voters' logs, the network between them, and their disks: an election needs a quick fsync. \
                     If the others have a leader, this server was removed or replaced while it was down: start it with an empty data directory.";
-        (text.to_owned(), mend.to_owned())
+        (text.to_owned(), remedy.to_owned())
     } else if seen.lagging.iter().any(|voter| voter.has_other_key) {
         let running = seen.lagging.iter().filter(|voter| voter.has_other_key);
         let running = names(running.map(|voter| voter.label.as_str()));
@@ -133,20 +133,20 @@ fn no_leader(seen: &Observations) -> Option<Problem> {
             seen.lagging.len(),
             count(seen.voters.len() as u64, "voter")
         );
-        let mend = format!(
+        let remedy = format!(
             "Start {away} again with their data directories. If their addresses have changed, list the new ones in `join` on every \
              server. If their data is lost, run {} here before any restart. Then stop all servers, move their data directories \
              away, and run `queue restore FILE --data-dir DIR` with the settings of one of them.",
             stale_backup(seen)
         );
-        (text, mend)
+        (text, remedy)
     };
     let headline = if is_explained {
         format!("{} hears no leader", short(me))
     } else {
         "There is no leader, so all requests wait".to_owned()
     };
-    Some(Problem::new(ProblemCode::NoLeader, Severity::Critical, "", &headline, text, mend))
+    Some(Problem::new(ProblemCode::NoLeader, Severity::Critical, "", &headline, text, remedy))
 }
 
 /// The command that saves this server's jobs without a leader.
@@ -158,14 +158,18 @@ pub(super) const fn stale_backup(seen: &Observations) -> &'static str {
 }
 
 /// Reports a voter that doesn't keep up, and whether the loss of another voter would stop the writes.
-fn of_voter(seen: &Observations, voter: &LaggingVoter) -> Problem {
-    let LaggingVoter { label, reason, mend, has_other_key, transfer, .. } = voter;
+fn voter_problem(seen: &Observations, voter: &LaggingVoter) -> Problem {
+    let LaggingVoter { label, reason, remedy, has_other_key, transfer, .. } = voter;
     // Without a leader, the writes have already stopped, and another problem reports that.
     let is_last = seen.leader.is_some() && seen.to_spare == Some(0);
     let margin = if is_last { " If another voter fails, all requests will wait." } else { "" };
-    let progress = transfer.map(|it| {
-        let [received, total, rate] =
-            [it.received_bytes, it.total_bytes, it.bytes_per_second].map(bytes);
+    let progress = transfer.map(|snapshot_transfer| {
+        let [received, total, rate] = [
+            snapshot_transfer.received_bytes,
+            snapshot_transfer.total_bytes,
+            snapshot_transfer.bytes_per_second,
+        ]
+        .map(bytes);
         format!(" It has received {received} of a snapshot of {total}, at {rate}/s.")
     });
     let text = format!("{reason}.{}{margin}", progress.unwrap_or_default());
@@ -182,7 +186,7 @@ fn of_voter(seen: &Observations, voter: &LaggingVoter) -> Problem {
         label,
         &format!("{} {fault}", short(label)),
         text,
-        format!("To fix it: {mend}."),
+        format!("To fix it: {remedy}."),
     )
 }
 
@@ -217,14 +221,14 @@ fn leaders_lost(seen: &Observations) -> Option<Problem> {
     });
     let what: Vec<_> = what.collect();
     let text = format!("{} leaders were lost in ten minutes: {}.", lost.len(), what.join(", "));
-    let mend =
+    let remedy =
         "Check the logs of those nodes, the load of their machines and disks, and the network \
                 between them."
             .to_owned();
     let headline = format!("{} leaders were lost in ten minutes", lost.len());
     let times = || lost.iter().map(|(_, change)| WallMs(change.at_ms));
     let problem =
-        Problem::new(ProblemCode::LeadersLost, Severity::Warning, "", &headline, text, mend);
+        Problem::new(ProblemCode::LeadersLost, Severity::Warning, "", &headline, text, remedy);
     Some(problem.dated(times().min(), times().max()))
 }
 
@@ -234,7 +238,7 @@ mod tests {
     use crate::node::routing::LeaderChange;
 
     fn texts(seen: &Observations) -> Vec<String> {
-        troubles(seen).into_iter().map(|problem| problem.text).collect()
+        problems(seen).into_iter().map(|problem| problem.text).collect()
     }
 
     fn of_three(change: impl Fn(&mut Observations)) -> Observations {
@@ -248,7 +252,7 @@ mod tests {
             label: label.to_owned(),
             address: "h:1".to_owned(),
             reason: format!("{label} does not answer"),
-            mend: format!("`queue replace-voter {label}`"),
+            remedy: format!("`queue replace-voter {label}`"),
             has_other_key: false,
             transfer: None,
         }
@@ -261,12 +265,12 @@ mod tests {
         let of = |to_spare| {
             of_three(|seen| (seen.lagging, seen.to_spare) = (vec![lags("n3")], to_spare))
         };
-        let [problem] = &troubles(&of(Some(0)))[..] else { panic!("one") };
+        let [problem] = &problems(&of(Some(0)))[..] else { panic!("one") };
         assert_eq!(
             problem.text,
             "n3 does not answer. If another voter fails, all requests will wait."
         );
-        assert_eq!(problem.mend, "To fix it: `queue replace-voter n3`.");
+        assert_eq!(problem.remedy, "To fix it: `queue replace-voter n3`.");
         assert_eq!(texts(&of(Some(1))), ["n3 does not answer."], "of five");
     }
 
@@ -279,7 +283,7 @@ mod tests {
         let texts = texts(&alone);
         assert!(texts[0].ends_with("2 of 3 voters don't answer (n2 and n3)."), "{texts:?}");
         assert_eq!(texts[1..], ["n2 does not answer.", "n3 does not answer."], "they have stopped");
-        let between = troubles(&of_three(|seen| seen.leader = None));
+        let between = problems(&of_three(|seen| seen.leader = None));
         assert!(between[0].text.contains("should elect a leader"), "{between:?}");
     }
 
@@ -287,7 +291,7 @@ mod tests {
     fn a_server_that_is_alone_by_mistake_is_told() {
         let codes = |founders| {
             let seen = Observations { founders, ..seen_by("n1", ["n1"]) };
-            troubles(&seen).into_iter().map(|problem| problem.code).collect::<Vec<_>>()
+            problems(&seen).into_iter().map(|problem| problem.code).collect::<Vec<_>>()
         };
         assert_eq!([codes(1), codes(3)], [vec![], vec![ProblemCode::AloneByMistake]]);
         assert_eq!(texts(&of_three(|seen| seen.founders = 5)), [""; 0], "it has others");
@@ -296,10 +300,10 @@ mod tests {
     #[test]
     fn a_node_in_no_cluster_says_how_to_join() {
         let fresh = Observations { role: Role::Fresh, leader: None, ..seen_by("n1", []) };
-        let [problem] = &troubles(&fresh)[..] else { panic!("one") };
-        assert!(problem.mend.contains("`queue add-voter n1 --peer-addr h:1`"), "{problem:?}");
+        let [problem] = &problems(&fresh)[..] else { panic!("one") };
+        assert!(problem.remedy.contains("`queue add-voter n1 --peer-addr h:1`"), "{problem:?}");
         let removed = Observations { role: Role::Follower, leader: None, ..seen_by("n1", ["n2"]) };
-        assert_eq!(troubles(&removed)[0].code, ProblemCode::NoVote);
+        assert_eq!(problems(&removed)[0].code, ProblemCode::NoVote);
     }
 
     #[test]

@@ -27,23 +27,23 @@ const STILL_MIN: Duration = Duration::from_secs(5);
 /// The maximum number of queues that are listed separately for one type of problem.
 const NAMED_MAX: usize = 5;
 
-pub(super) fn troubles(seen: &Observations) -> Vec<Problem> {
-    let letters = [letters_dropped(seen), dead_letters(seen)].concat();
+pub(super) fn problems(seen: &Observations) -> Vec<Problem> {
+    let dead_letter_problems = [dead_letters_dropped(seen), dead_letters(seen)].concat();
     [
-        super::stopped::troubles(seen),
+        super::stopped::problems(seen),
         failing(seen),
         missing_tasks(seen),
         unattended(seen),
-        super::queue_settings::troubles(seen),
-        super::overfull::troubles(seen),
+        super::queue_settings::problems(seen),
+        super::overfull::problems(seen),
         late(seen),
-        letters,
+        dead_letter_problems,
     ]
     .concat()
 }
 
 /// The oldest failed jobs are being deleted, or soon will be, because there are too many.
-fn letters_dropped(seen: &Observations) -> Vec<Problem> {
+fn dead_letters_dropped(seen: &Observations) -> Vec<Problem> {
     let Some(DeadLettersView { bounds, jobs, bytes: used, dropped }) = seen.dead_letters else {
         return vec![];
     };
@@ -75,7 +75,9 @@ fn letters_dropped(seen: &Observations) -> Vec<Problem> {
 
 fn dead_letters(seen: &Observations) -> Vec<Problem> {
     let mut queues: Vec<_> = seen.queues.iter().filter(|(_, queue)| queue.failed > 0).collect();
-    let times = |queue: &QueueActivity| queue.failures.map(|it| (it.first, it.last)).unzip();
+    let times = |queue: &QueueActivity| {
+        queue.failures.map(|failure_times| (failure_times.first, failure_times.last)).unzip()
+    };
     queues.sort_by_key(|(_, queue)| Reverse((is_recent(times(queue).1, seen.now), queue.failed)));
     let problem = |(name, queue): &&(QueueName, QueueActivity)| {
         let jobs = count(queue.failed, "job");
@@ -109,15 +111,15 @@ fn failing(seen: &Observations) -> Vec<Problem> {
     let mut runs: Vec<_> = seen.failing.iter().filter(|(_, run)| goes_on(run)).collect();
     runs.sort_by_key(|(_, run)| Reverse(run.attempts));
     let problem = |(name, run): &&(QueueName, QueueAttemptFailureStreak)| {
-        let said = run.error.as_deref().map(quoted).filter(|said| !said.is_empty());
-        let said =
-            said.map_or_else(String::new, |said| format!(", the last with the error: {said}"));
+        let error = run.error.as_deref().map(quoted).filter(|error| !error.is_empty());
+        let error =
+            error.map_or_else(String::new, |error| format!(", the last with the error: {error}"));
         Problem::new(
             ProblemCode::JobsFailing,
             Severity::Warning,
             name.as_str(),
             &format!("Jobs of queue {} keep failing", short(name.as_str())),
-            format!("Jobs of queue {name} keep failing: {} attempts in a row{said}", run.attempts),
+            format!("Jobs of queue {name} keep failing: {} attempts in a row{error}", run.attempts),
             format!(
                 "{} shows the last job's attempts. {} keeps further jobs from failing while you fix the worker; then run {}.",
                 RemedyCommand::on("get", &run.job),
@@ -243,20 +245,20 @@ fn named<T>(
         let (since, grew_at) = times(&queue.1);
         problem(queue).dated(since, grew_at)
     };
-    let mut troubles: Vec<_> = queues.iter().take(NAMED_MAX).map(dated).collect();
+    let mut problems: Vec<_> = queues.iter().take(NAMED_MAX).map(dated).collect();
     let others = queues.len().saturating_sub(NAMED_MAX) as u64;
     if others > 0 {
         let what = if code == ProblemCode::JobsFailing { "attempt" } else { "job" };
         let text = rest(count(of_others, what), count(others, "further queue"));
-        let mend = "`queue queues` shows all queues.".to_owned();
+        let remedy = "`queue queues` shows all queues.".to_owned();
         let headline = text.trim_end_matches('.').to_owned();
         let times = || queues.iter().skip(NAMED_MAX).map(|queue| times(&queue.1));
         let since = times().filter_map(|(since, _)| since).min();
         let grew_at = times().filter_map(|(since, grew_at)| since.max(grew_at)).max();
-        let problem = Problem::new(code, Severity::Warning, "", &headline, text, mend);
-        troubles.push(problem.dated(since, grew_at));
+        let problem = Problem::new(code, Severity::Warning, "", &headline, text, remedy);
+        problems.push(problem.dated(since, grew_at));
     }
-    troubles
+    problems
 }
 
 fn verb(number: u64, of_one: &'static str, of_many: &'static str) -> &'static str {
@@ -276,7 +278,7 @@ mod tests {
     }
 
     fn texts(seen: &Observations) -> Vec<String> {
-        troubles(seen).into_iter().map(|problem| problem.text).collect()
+        problems(seen).into_iter().map(|problem| problem.text).collect()
     }
 
     #[test]
@@ -290,8 +292,8 @@ mod tests {
             "1 job of queue a failed and won't run again until you retry them.",
         ];
         assert_eq!(texts(&two), expected);
-        let mend = &troubles(&two)[0].mend;
-        assert!(mend.contains("`queue retry --queue c --all`"), "{mend}");
+        let remedy = &problems(&two)[0].remedy;
+        assert!(remedy.contains("`queue retry --queue c --all`"), "{remedy}");
         let many = with((0..9).map(|number| failed(&format!("q{number}"), 10)).collect());
         let texts = texts(&many);
         assert_eq!(texts.len(), NAMED_MAX + 1);
@@ -302,8 +304,8 @@ mod tests {
     fn dead_letters_near_their_limit_are_reported_before_they_are_dropped() {
         let with = |jobs, jobs_max| {
             let bounds = DeadLetterBounds { jobs_max, bytes_max: 2 << 20 };
-            let letters = DeadLettersView { bounds, jobs, bytes: 1 << 20, dropped: 3 };
-            texts(&Observations { dead_letters: Some(letters), ..seen_by("n1", ["n1"]) })
+            let dead_letters = DeadLettersView { bounds, jobs, bytes: 1 << 20, dropped: 3 };
+            texts(&Observations { dead_letters: Some(dead_letters), ..seen_by("n1", ["n1"]) })
         };
         let expected = "Failed jobs older than an hour: 90 of 100 kept (1.0 MB of 2.0 MB). Beyond that the oldest are deleted; 3 so far.";
         assert_eq!([with(90, 100), with(89, 100)], [vec![expected.to_owned()], vec![]]);
@@ -313,8 +315,9 @@ mod tests {
     fn only_the_limits_that_are_set_for_dead_letters_are_reported() {
         let with = |jobs_max, bytes_max| {
             let bounds = DeadLetterBounds { jobs_max, bytes_max };
-            let letters = DeadLettersView { bounds, jobs: 90, bytes: 1 << 20, dropped: 0 };
-            texts(&Observations { dead_letters: Some(letters), ..seen_by("n1", ["n1"]) }).concat()
+            let dead_letters = DeadLettersView { bounds, jobs: 90, bytes: 1 << 20, dropped: 0 };
+            texts(&Observations { dead_letters: Some(dead_letters), ..seen_by("n1", ["n1"]) })
+                .concat()
         };
         assert_eq!(with(LIMIT_MAX, LIMIT_MAX), "");
         assert!(with(100, LIMIT_MAX).contains(": 90 of 100 kept (1.0 MB)."));

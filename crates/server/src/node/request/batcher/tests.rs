@@ -33,7 +33,12 @@ fn batches(works: &[EncodedCommands]) -> Vec<Vec<(usize, usize)>> {
         if batch.is_empty() {
             return batches;
         }
-        batches.push(batch.iter().map(|it| (it.work.steps, it.work.bytes)).collect());
+        batches.push(
+            batch
+                .iter()
+                .map(|submission| (submission.commands.steps, submission.commands.bytes))
+                .collect(),
+        );
     }
 }
 
@@ -107,7 +112,7 @@ async fn adds_are_refused_only_when_there_are_too_many() {
     let add_jobs = |jobs| batcher.enqueue(work_of(PriorityLane::Add, jobs, 0), much_later);
     let add = || add_jobs(BATCH_STEPS);
     let is_refused = |pending: &mut PendingSubmission<'_>| {
-        matches!(pending.answer.try_recv(), Ok(Err(AttemptError::Overloaded { .. })))
+        matches!(pending.reply.try_recv(), Ok(Err(AttemptError::Overloaded { .. })))
     };
     let take = || drop(batcher.bulk.lock().take(Instant::now(), false));
     let mut waiting: Vec<_> = (0..20).map(|_| add()).collect();
@@ -153,7 +158,8 @@ fn gated(in_flight_max: usize) -> GatedBatcher {
                 async move {
                     carried.fetch_add(1, Ordering::Relaxed);
                     gate.acquire().await.unwrap().forget();
-                    let count = batch.iter().map(|it| it.work.commands.len()).sum();
+                    let count =
+                        batch.iter().map(|submission| submission.commands.commands.len()).sum();
                     hand_back(batch, vec![outcome(0); count]);
                 }
             };
@@ -286,10 +292,10 @@ async fn too_many_bulk_adds_get_no_small_add_refused() {
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
     assert!(matches!(
-        add(1000, 2 << 20).answer.try_recv(),
+        add(1000, 2 << 20).reply.try_recv(),
         Ok(Err(AttemptError::Overloaded { .. }))
     ));
-    assert_eq!(add(1, 100).answer.try_recv(), Err(oneshot::error::TryRecvError::Empty));
+    assert_eq!(add(1, 100).reply.try_recv(), Err(oneshot::error::TryRecvError::Empty));
 
     for (commands, bytes) in [(1, 2 << 20), (1000, 100_000)] {
         let admission = Admission::new(Limits::default());
@@ -321,7 +327,7 @@ async fn a_small_add_with_a_group_overtakes_no_bulk_add_with_groups_in_its_queue
             .lock()
             .take(Instant::now(), false)
             .iter()
-            .map(|it| it.work.steps)
+            .map(|submission| submission.commands.steps)
             .collect::<Vec<_>>()
     };
     let _waiting = [add(300, "g"), add(1, "g"), add(2, "")];
@@ -339,7 +345,7 @@ async fn saves_take_turns_with_adds_of_their_size() {
             .map(|work| batcher.enqueue(work, Instant::now() + SOON));
         let batch = pipeline.lock().take(Instant::now(), false);
         assert_eq!(
-            batch.iter().map(|it| it.work.has_saves).collect::<Vec<_>>(),
+            batch.iter().map(|submission| submission.commands.has_saves).collect::<Vec<_>>(),
             [true, false, true]
         );
     }

@@ -30,7 +30,7 @@ fn default_queue() -> QueueName {
 
 fn fixture() -> Fixture {
     let mut fixture = Fixture::with_limits(Limits { steps_max: STEPS, ..Limits::default() });
-    fixture.run(Command::Switch(Version(VERSION))).unwrap();
+    fixture.run(Command::SwitchVersion(Version(VERSION))).unwrap();
     fixture
 }
 
@@ -48,7 +48,11 @@ fn add(
     });
     let (jobs, conditions) = jobs.unzip();
     fixture
-        .run(Command::AddWith(AddWithConditions { jobs, conditions, private: BTreeSet::new() }))
+        .run(Command::AddWithConditions(AddWithConditions {
+            jobs,
+            conditions,
+            private_queues: BTreeSet::new(),
+        }))
         .unwrap();
 }
 
@@ -99,7 +103,7 @@ fn a_claim_that_names_types_passes_once_over_the_others() {
             with.share = Some(named(n % 2));
         });
         let name_types =
-            |it: &mut ClaimWithCapacity| it.claim.work_types = (0..3).map(named).collect();
+            |claim: &mut ClaimWithCapacity| claim.claim.work_types = (0..3).map(named).collect();
         assert_eq!(claim_within(&mut fixture, CONSTANT + PER_LANE * types, name_types), CLAIMED);
     }
 }
@@ -112,7 +116,10 @@ fn a_claim_passes_once_over_the_queues_with_shares() {
             let mut fixture = fixture();
             add(&mut fixture, 0..CLAIMED + queues, |n, job, _| job.queue = named(n % queues));
             let most = CONSTANT + PER_LANE * queues;
-            assert_eq!(claim_within(&mut fixture, most, |it| it.capacity = capacity), CLAIMED);
+            assert_eq!(
+                claim_within(&mut fixture, most, |claim| claim.capacity = capacity),
+                CLAIMED
+            );
         }
     }
 }
@@ -129,9 +136,9 @@ fn a_claim_among_many_different_needs_ends_early() {
             with.share.clone_from(&share);
         });
         // Each of the 100,000 comparisons searches the shares and the lanes, and moves the share.
-        let granted = claim_within(&mut fixture, CONSTANT + 3 * 100_000, |it| {
-            it.capacity = [("cpu".into(), Resource::Amount(1 << 40))].into();
-            it.claim.queues = queues;
+        let granted = claim_within(&mut fixture, CONSTANT + 3 * 100_000, |claim| {
+            claim.capacity = [("cpu".into(), Resource::Amount(1 << 40))].into();
+            claim.claim.queues = queues;
         });
         assert_eq!(granted, 100);
     }

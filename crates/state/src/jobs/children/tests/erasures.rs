@@ -5,7 +5,7 @@ use super::*;
 /// A batch whose children have all completed, except the last. Each result is the child's index.
 fn batch_with_results(total: u32) -> Fixture {
     let mut fixture = batch(total);
-    fixture.run(Command::Switch(Version::TENTH)).unwrap();
+    fixture.run(Command::SwitchVersion(Version::TENTH)).unwrap();
     for index in 0..total - 1 {
         fixture.succeed(index.to_string());
     }
@@ -19,7 +19,7 @@ fn archived(fixture: &Fixture, index: u32) -> ArchivedJob {
 
 /// Returns how many of the jobs were erased.
 fn erase(fixture: &mut Fixture, jobs: Vec<ArchivedJob>) -> u64 {
-    let erase = EraseArchived { asked: "erase".into(), jobs };
+    let erase = EraseArchived { filter_text: "erase".into(), jobs };
     let reply = fixture.act(Action::EraseArchived(Box::new(erase)));
     invariants::check(&fixture.state).unwrap();
     match reply {
@@ -71,7 +71,7 @@ fn evicted_rows_hide_no_other_row() {
     // Each bit says whether a child completes before the eviction.
     for evicted in 0..1_u32 << TOTAL {
         let mut fixture = batch(TOTAL);
-        fixture.run(Command::Switch(Version::TENTH)).unwrap();
+        fixture.run(Command::SwitchVersion(Version::TENTH)).unwrap();
         let children: Vec<_> = (0..TOTAL).map(|index| archived(&fixture, index)).collect();
         let grants: Vec<_> = (0..TOTAL).map(|_| fixture.claim_in("kids")).collect();
         for (index, grant) in grants.iter().enumerate() {

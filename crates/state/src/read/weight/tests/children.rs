@@ -12,7 +12,7 @@ fn page(
     let add = AddWithConditions {
         jobs: ids.map(NewJob::plain).collect(),
         conditions: Vec::new(),
-        private: [].into(),
+        private_queues: [].into(),
     };
     let (total, digest) = (total.try_into().unwrap(), Some("d".repeat(32).into()));
     Command::AddChildren(Box::new(AddChildren {
@@ -43,8 +43,8 @@ fn batches(fed: &mut Replica, count: usize, children: usize) -> &mut Replica {
 
 fn remove_children(fed: &mut Replica) {
     fed.pass(2_000);
-    let room = EvictFinishedJobs { most: 600, with_results: true };
-    while fed.run([Command::MakeRoom(room)]) != [CommandReply::RoomMade(0)] {}
+    let eviction = EvictFinishedJobs { max_jobs: 600, with_results: true };
+    while fed.run([Command::EvictFinishedJobs(eviction)]) != [CommandReply::Evicted(0)] {}
 }
 
 const CHILDREN: &[Workload] = &[
@@ -57,8 +57,8 @@ const CHILDREN: &[Workload] = &[
         remove_children(batches(fed, 1, MANY).complete(1000, 0));
     }),
     ("1,000 sets", |fed| {
-        resume(fed, 3, 1000, |n, it| {
-            page(it.job, SetOwner::Lease(it.token), named(n, 12), 0, std::iter::empty())
+        resume(fed, 3, 1000, |n, lease| {
+            page(lease.job, SetOwner::Lease(lease.token), named(n, 12), 0, std::iter::empty())
         });
     }),
 ];

@@ -27,11 +27,11 @@ fn start_in_slices(fed: &mut Replica, slices: usize, is_of_shares: bool) {
     });
 
     for _ in 1..slices {
-        fed.settle(500, |_, holding| Command::Release(Release { holding, delay_ms: 0 }));
+        fed.settle(500, |_, lease| Command::Release(Release { lease, delay_ms: 0 }));
         fed.pass(PERIOD_MS / 32);
     }
-    fed.settle(500, |_, holding| {
-        Command::Complete(Complete { holding, result: None, then: Vec::new() })
+    fed.settle(500, |_, lease| {
+        Command::Complete(Complete { lease, result: None, follow_ups: Vec::new() })
     });
     fed.evict_finished();
 }
@@ -43,7 +43,7 @@ fn erase(fed: &mut Replica, jobs: u64, nth: usize) {
         |number| ArchivedJob { number: JobNumber(number), id: named(0, 1), parent: None };
     let archived: Vec<_> = (0..jobs).step_by(nth).map(archived).collect();
     for jobs in archived.chunks(1000) {
-        let erase = EraseArchived { asked: "".into(), jobs: jobs.into() };
+        let erase = EraseArchived { filter_text: "".into(), jobs: jobs.into() };
         fed.act(1, |_| Action::EraseArchived(Box::new(erase.clone())));
     }
     fed.pass(FORGOTTEN_MS);

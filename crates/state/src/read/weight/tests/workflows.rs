@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn error(number: usize, holding: LeaseRef, name_len: usize, len: usize) -> Command {
+fn error(number: usize, lease: LeaseRef, name_len: usize, len: usize) -> Command {
     let failure = StepFailure {
         name: named(number, name_len),
         kind: "E".repeat(name_len).into(),
@@ -10,18 +10,18 @@ fn error(number: usize, holding: LeaseRef, name_len: usize, len: usize) -> Comma
         is_final: number % 2 == 1,
         retry_in_ms: None,
     };
-    save(holding, SaveTarget::StepError(failure), len)
+    save(lease, SaveTarget::StepError(failure), len)
 }
 
-fn send(number: usize, holding: LeaseRef, len: usize) -> Command {
+fn send(number: usize, lease: LeaseRef, len: usize) -> Command {
     let (value, key) = ("7".repeat(len).into(), number.to_string().into());
-    Command::Send(Box::new(SendMessage { job: holding.job, topic: named(0, 8), value, key }))
+    Command::SendMessage(Box::new(SendMessage { job: lease.job, topic: named(0, 8), value, key }))
 }
 
-fn receive(number: usize, holding: LeaseRef, topics: usize, timeout_ms: u64) -> Command {
-    Command::WaitWith(Box::new(WorkflowWait {
+fn receive(number: usize, lease: LeaseRef, topics: usize, timeout_ms: u64) -> Command {
+    Command::WorkflowWait(Box::new(WorkflowWait {
         wait: Wait {
-            holding,
+            lease,
             name: named(number, 12),
             timeout_ms,
             keeps_lease: false,
@@ -33,57 +33,59 @@ fn receive(number: usize, holding: LeaseRef, topics: usize, timeout_ms: u64) -> 
     }))
 }
 
-fn restart(holding: LeaseRef) -> Command {
-    Command::Restart(Box::new(Restart { holding, value: "7".into() }))
+fn restart(lease: LeaseRef) -> Command {
+    Command::Restart(Box::new(Restart { lease, value: "7".into() }))
 }
 
 /// A run that has called nothing asks to start a step.
-fn start(number: usize, holding: LeaseRef, name_len: usize) -> Command {
+fn start(number: usize, lease: LeaseRef, name_len: usize) -> Command {
     let next = NextCall::Step { name: named(number, name_len), max_attempts: None };
     let report = Some(RunReport::default());
-    Command::Proceed(Box::new(Proceed { holding, next, report, keeps_lease: false }))
+    Command::Proceed(Box::new(Proceed { lease, next, report, keeps_lease: false }))
 }
 
 /// Saves a step, and then misses it.
-fn leave_path(number: usize, holding: LeaseRef, name_len: usize) -> Command {
+fn leave_path(number: usize, lease: LeaseRef, name_len: usize) -> Command {
     match number {
-        0 => save(holding, SaveTarget::Step(named(number, name_len)), 1),
-        _ => start(number, holding, name_len),
+        0 => save(lease, SaveTarget::Step(named(number, name_len)), 1),
+        _ => start(number, lease, name_len),
     }
 }
 
 /// Sends 100 messages, receives them, and restarts.
-fn chat(number: usize, holding: LeaseRef) -> Command {
+fn chat(number: usize, lease: LeaseRef) -> Command {
     match number {
-        0..100 => send(number, holding, 4),
-        100..200 => receive(number, holding, 1, 0),
-        _ => restart(holding),
+        0..100 => send(number, lease, 4),
+        100..200 => receive(number, lease, 1, 0),
+        _ => restart(lease),
     }
 }
 
 const WORKFLOWS: &[Workload] = &[
-    ("an error", |fed| resume(fed, MANY, 1, |n, it| error(n, it, 4, 1))),
-    ("1,000 errors", |fed| resume(fed, 3, 1000, |n, it| error(n, it, 4, 1))),
-    ("long errors", |fed| resume(fed, 100, 10, |n, it| error(n, it, 256, 1024))),
+    ("an error", |fed| resume(fed, MANY, 1, |n, lease| error(n, lease, 4, 1))),
+    ("1,000 errors", |fed| resume(fed, 3, 1000, |n, lease| error(n, lease, 4, 1))),
+    ("long errors", |fed| resume(fed, 100, 10, |n, lease| error(n, lease, 256, 1024))),
     ("errors that values replaced", |fed| {
         resume(
             fed,
             50,
             99,
-            |n, it| if n < 50 { error(n, it, 4, 1) } else { short_step(n - 50, it) },
+            |n, lease| if n < 50 { error(n, lease, 4, 1) } else { short_step(n - 50, lease) },
         );
     }),
-    ("a started step", |fed| resume(fed, MANY, 1, |n, it| start(n, it, 4))),
-    ("1,000 started steps", |fed| resume(fed, 3, 1000, |n, it| start(n, it, 4))),
-    ("a stop", |fed| resume(fed, MANY, 2, |n, it| leave_path(n, it, 4))),
-    ("a stop with long names", |fed| resume(fed, MANY, 2, |n, it| leave_path(n, it, 256))),
-    ("a message", |fed| resume(fed, MANY, 1, |n, it| send(n, it, 1))),
-    ("1,000 messages", |fed| resume(fed, 3, 1000, |n, it| send(n, it, 1))),
-    ("long messages", |fed| resume(fed, 100, 10, |n, it| send(n, it, 1000))),
-    ("a receive of 16 topics", |fed| resume(fed, MANY, 1, |n, it| receive(n, it, 16, DAY_MS))),
-    ("receives that timed out", |fed| resume(fed, 50, 100, |n, it| receive(n, it, 1, 0))),
+    ("a started step", |fed| resume(fed, MANY, 1, |n, lease| start(n, lease, 4))),
+    ("1,000 started steps", |fed| resume(fed, 3, 1000, |n, lease| start(n, lease, 4))),
+    ("a stop", |fed| resume(fed, MANY, 2, |n, lease| leave_path(n, lease, 4))),
+    ("a stop with long names", |fed| resume(fed, MANY, 2, |n, lease| leave_path(n, lease, 256))),
+    ("a message", |fed| resume(fed, MANY, 1, |n, lease| send(n, lease, 1))),
+    ("1,000 messages", |fed| resume(fed, 3, 1000, |n, lease| send(n, lease, 1))),
+    ("long messages", |fed| resume(fed, 100, 10, |n, lease| send(n, lease, 1000))),
+    ("a receive of 16 topics", |fed| {
+        resume(fed, MANY, 1, |n, lease| receive(n, lease, 16, DAY_MS))
+    }),
+    ("receives that timed out", |fed| resume(fed, 50, 100, |n, lease| receive(n, lease, 1, 0))),
     ("read messages", |fed| resume(fed, 50, 200, chat)),
-    ("a restart", |fed| resume(fed, MANY, 1, |_, it| restart(it))),
+    ("a restart", |fed| resume(fed, MANY, 1, |_, lease| restart(lease))),
     ("a restart after messages", |fed| resume(fed, 100, 201, chat)),
     ("returned messages", |fed| {
         resume(fed, 50, 200, chat);

@@ -59,7 +59,8 @@ pub(super) fn children(
         (counts.unsuccessful(), "unsuccessful"),
         (total - added, "not added yet"),
     ];
-    let parts = parts.iter().filter(|it| it.0 > 0).map(|(count, what)| format!("{count} {what}"));
+    let parts =
+        parts.iter().filter(|entry| entry.0 > 0).map(|(count, what)| format!("{count} {what}"));
     let parts: Vec<_> =
         [format!("{completed} of {total} completed")].into_iter().chain(parts).collect();
     let left =
@@ -79,7 +80,7 @@ pub(super) fn children(
 /// The latest failed steps and children, and the messages that the job hasn't read, perhaps because of a typo.
 pub(crate) fn reasons(waits: &WaitExplanation, saved: &SavedView) -> Vec<Reason> {
     let latest = saved.errors().skip(saved.errors().count().saturating_sub(NAMED_MAX));
-    let mut reasons: Vec<_> = latest.map(|it| failed_step(waits, &it)).collect();
+    let mut reasons: Vec<_> = latest.map(|error| failed_step(waits, &error)).collect();
     if let Some((name, counts)) = saved.newest_set()
         && waits.state.is_terminal()
         && let count @ 1.. = counts.unsuccessful()
@@ -102,7 +103,8 @@ pub(crate) fn reasons(waits: &WaitExplanation, saved: &SavedView) -> Vec<Reason>
         reasons.push(other("unsuccessful_children", text));
     }
     let signals = saved.unread_signals().map(|signal| &signal.name);
-    let topics: Vec<_> = signals.chain(saved.messages().iter().map(|it| &it.topic)).collect();
+    let topics: Vec<_> =
+        signals.chain(saved.messages().iter().map(|message| &message.topic)).collect();
     if let count @ 1.. = topics.len() {
         let noun = if count == 1 { "message" } else { "messages" };
         let text = format!("it has {count} unread {noun} ({})", list(topics));

@@ -69,13 +69,13 @@ impl DeletedFile {
 
 impl DiskUsage {
     /// Whether no check of the disk budget depends on the deleted files: the free space could hold all own files again.
-    pub(super) fn is_plenty(&self, free_bytes: u64) -> bool {
+    pub(super) fn is_ample(&self, free_bytes: u64) -> bool {
         free_bytes >= PLENTY_BYTES + self.own_bytes.load(Relaxed).max(0).cast_unsigned()
     }
 
-    fn has_plenty(&self) -> bool {
+    fn has_ample_space(&self) -> bool {
         // Without a reserve, the disk is never measured.
-        self.space().map_or(self.reserve_bytes == 0, |space| self.is_plenty(space.free_bytes))
+        self.space().map_or(self.reserve_bytes == 0, |space| self.is_ample(space.free_bytes))
     }
 
     pub(super) fn has_deleted(&self) -> bool {
@@ -90,7 +90,8 @@ impl DiskUsage {
         length: &FileLength,
     ) -> Option<DeletedFile> {
         let is_large = length.bytes.load(Relaxed) > STEP_BYTES;
-        let dir = path.parent().filter(|_| is_large && disk.is_threaded() && self.has_plenty())?;
+        let dir =
+            path.parent().filter(|_| is_large && disk.is_threaded() && self.has_ample_space())?;
         let open = length.handle().upgrade();
         let file = open.or_else(|| disk.open(path).ok().map(Arc::from))?;
         Some(DeletedFile { file, unsynced: Some((Arc::clone(disk), dir.to_owned())) })
@@ -98,7 +99,7 @@ impl DiskUsage {
 
     /// Hands a file to the background thread, or frees it if it can't wait.
     pub(super) fn free_later(self: &Arc<Self>, file: DeletedFile, bytes: u64) {
-        if self.deleted.count.fetch_add(1, SeqCst) >= FILES_MAX || !self.has_plenty() {
+        if self.deleted.count.fetch_add(1, SeqCst) >= FILES_MAX || !self.has_ample_space() {
             return self.close((file, bytes));
         }
         let mut queue = self.queue();
@@ -139,7 +140,7 @@ impl DiskUsage {
             if !self.step() {
                 return;
             }
-            if self.has_plenty() && self.deleted.count.load(SeqCst) <= FILES_MAX / 2 {
+            if self.has_ample_space() && self.deleted.count.load(SeqCst) <= FILES_MAX / 2 {
                 thread::sleep(began.elapsed().min(PAUSE_MAX));
             }
         }
@@ -155,7 +156,7 @@ impl DiskUsage {
         };
         drop(queue);
         let rest = bytes.saturating_sub(STEP_BYTES);
-        if rest > 0 && self.has_plenty() && file.shorten(rest) {
+        if rest > 0 && self.has_ample_space() && file.shorten(rest) {
             self.count(bytes, rest);
             *current = Some((file, rest));
         } else {

@@ -36,28 +36,31 @@ impl Fixture {
 
 #[test]
 fn a_file_is_freed_in_steps_after_its_last_reader_and_counts_until_then() {
-    let it = Fixture::new();
-    let path = it.create();
-    let (reader, observer) = (it.disk.open(&path).unwrap(), OsDisk.open(&path).unwrap());
-    it.disk.remove(&path).unwrap();
-    assert!(!it.usage.has_deleted());
+    let fixture = Fixture::new();
+    let path = fixture.create();
+    let (reader, observer) = (fixture.disk.open(&path).unwrap(), OsDisk.open(&path).unwrap());
+    fixture.disk.remove(&path).unwrap();
+    assert!(!fixture.usage.has_deleted());
     drop(reader);
     for left in [3, 2, 1].map(|steps| steps * STEP_BYTES) {
-        assert_eq!((it.used(), observer.len().unwrap()), (left, left));
-        assert_eq!((it.disk.space().unwrap().total_bytes, it.usage.open_files()), (FREE, 0));
-        assert!(it.usage.step());
+        assert_eq!((fixture.used(), observer.len().unwrap()), (left, left));
+        assert_eq!(
+            (fixture.disk.space().unwrap().total_bytes, fixture.usage.open_files()),
+            (FREE, 0)
+        );
+        assert!(fixture.usage.step());
     }
-    assert_eq!((it.used(), it.usage.step()), (0, false));
+    assert_eq!((fixture.used(), fixture.usage.step()), (0, false));
 }
 
 #[test]
 fn a_file_with_another_link_stays_whole() {
-    let it = Fixture::new();
-    let (path, link) = (it.create(), it.dir.path().join("backup"));
+    let fixture = Fixture::new();
+    let (path, link) = (fixture.create(), fixture.dir.path().join("backup"));
     fs::hard_link(&path, &link).unwrap();
-    it.disk.remove(&path).unwrap();
-    it.usage.free_slowly();
-    assert_eq!((fs::metadata(link).unwrap().len(), it.usage.has_deleted()), (BYTES, false));
+    fixture.disk.remove(&path).unwrap();
+    fixture.usage.free_slowly();
+    assert_eq!((fs::metadata(link).unwrap().len(), fixture.usage.has_deleted()), (BYTES, false));
 }
 
 #[test]
@@ -81,36 +84,39 @@ fn a_power_loss_brings_no_shortened_file_back() {
 
 #[test]
 fn waiting_files_are_freed_before_a_disk_counts_as_full() {
-    let it = Fixture::new();
-    it.disk.remove(&it.create()).unwrap();
-    let snapshots = it.dir.path().join("snapshots");
+    let fixture = Fixture::new();
+    fixture.disk.remove(&fixture.create()).unwrap();
+    let snapshots = fixture.dir.path().join("snapshots");
     fs::create_dir(&snapshots).unwrap();
-    it.usage.free_bytes.store(0, Relaxed);
-    it.disk.open(&snapshots.join("new")).unwrap().write_at(b"x", 0).unwrap();
-    assert!(!it.usage.has_deleted());
-    it.usage.measure(|| Ok(FREE)).unwrap();
+    fixture.usage.free_bytes.store(0, Relaxed);
+    fixture.disk.open(&snapshots.join("new")).unwrap().write_at(b"x", 0).unwrap();
+    assert!(!fixture.usage.has_deleted());
+    fixture.usage.measure(|| Ok(FREE)).unwrap();
 
     // Another program takes all free space.
-    it.disk.remove(&it.create()).unwrap();
-    it.usage.step();
-    it.usage.measure(|| Ok(if it.usage.has_deleted() { 0 } else { BYTES })).unwrap();
-    assert_eq!(it.disk.space().unwrap().free_bytes, BYTES);
-    it.disk.remove(&it.create()).unwrap();
-    assert_eq!((it.disk.space().unwrap().free_bytes, it.usage.has_deleted()), (BYTES, false));
+    fixture.disk.remove(&fixture.create()).unwrap();
+    fixture.usage.step();
+    fixture.usage.measure(|| Ok(if fixture.usage.has_deleted() { 0 } else { BYTES })).unwrap();
+    assert_eq!(fixture.disk.space().unwrap().free_bytes, BYTES);
+    fixture.disk.remove(&fixture.create()).unwrap();
+    assert_eq!(
+        (fixture.disk.space().unwrap().free_bytes, fixture.usage.has_deleted()),
+        (BYTES, false)
+    );
 }
 
 #[test]
 fn a_hung_thread_blocks_no_removal_and_holds_few_files() {
-    let it = Fixture::new();
-    it.usage.queue().has_thread = false;
-    let hang = it.usage.deleted.current.lock().unwrap();
+    let fixture = Fixture::new();
+    fixture.usage.queue().has_thread = false;
+    let hang = fixture.usage.deleted.current.lock().unwrap();
     for _ in 0..2 * FILES_MAX {
-        it.disk.remove(&it.create()).unwrap();
+        fixture.disk.remove(&fixture.create()).unwrap();
     }
-    assert_eq!(it.used(), FILES_MAX as u64 * BYTES);
+    assert_eq!(fixture.used(), FILES_MAX as u64 * BYTES);
     drop(hang);
     test_support::wait_for("the end of the thread", Duration::from_mins(1), || {
-        !it.usage.queue().has_thread
+        !fixture.usage.queue().has_thread
     });
-    assert_eq!(it.used(), 0);
+    assert_eq!(fixture.used(), 0);
 }
