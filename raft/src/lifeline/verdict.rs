@@ -1,5 +1,5 @@
-//! Evaluates the replies to one query: whether a quorum considers the leader failed, and which voter becomes a
-//! candidate first.
+//! Evaluates the replies to one query: whether a quorum considers the leader failed, and which
+//! voter becomes a candidate first.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use crate::{
     lifeline::message::LeaderQueryReply,
 };
 
-/// The conclusion from one exchange about a leader.
+/// The conclusion from one poll of the voters about a leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LeaderVerdict {
     /// The leader stays, because no quorum has given it up.
@@ -18,8 +18,8 @@ pub(crate) enum LeaderVerdict {
     Succeeded,
     /// A quorum that includes this voter doesn't hear from the leader.
     GivenUp {
-        /// The number of better candidates among the voters that don't hear from the leader. A longer log
-        /// is better, then a greater id.
+        /// The number of better candidates among the voters that don't hear from the leader. A
+        /// longer log is better, then a greater id.
         rank: usize,
         /// Whether a better candidate has already started an election.
         is_contested: bool,
@@ -33,33 +33,41 @@ pub(crate) struct LocalVoter {
     pub(crate) last_log_id: Option<LogId>,
 }
 
-/// Judges the leader of `term`, which this voter doesn't hear from. `configs` are the sets of voters,
-/// each of which must have a quorum. There is one set, or two during a change.
+/// Returns the verdict on the leader of `term`, which this voter doesn't hear from. `configs` are
+/// the sets of voters, each of which must have a quorum. There is one set, or two during a change.
 pub(crate) fn decide(
     me: LocalVoter,
     term: u64,
     responses: &BTreeMap<PeerId, LeaderQueryReply>,
     configs: &[BTreeSet<PeerId>],
 ) -> LeaderVerdict {
-    let is_later = |vote: &Vote| vote.term > term;
-    if responses.values().any(|response| is_later(&response.vote) && response.vote.committed) {
+    let has_later_term = |vote: &Vote| vote.term > term;
+    if responses.values().any(|response| has_later_term(&response.vote) && response.vote.committed)
+    {
         return LeaderVerdict::Succeeded;
     }
-    let deaf = || responses.iter().filter(|(_, response)| !response.has_contact);
-    let gave_up: BTreeSet<PeerId> = deaf().map(|(id, _)| *id).chain([me.id]).collect();
-    if configs.is_empty() || !configs.iter().all(|config| is_quorum(&gave_up, config)) {
+
+    // Only a quorum of every configuration can give up the leader.
+    let without_contact = || responses.iter().filter(|(_, response)| !response.has_contact);
+    let suspecting: BTreeSet<PeerId> =
+        without_contact().map(|(id, _)| *id).chain([me.id]).collect();
+    if configs.is_empty() || !configs.iter().all(|config| is_quorum(&suspecting, config)) {
         return LeaderVerdict::Kept;
     }
+
+    // Rank this voter among the voters that suspect the leader.
     let is_voter = |id: &PeerId| configs.iter().any(|config| config.contains(id));
-    let better = || {
-        deaf().filter(|(id, response)| {
+    let better_voters = || {
+        without_contact().filter(|(id, response)| {
             is_voter(id) && (response.last_log_id, **id) > (me.last_log_id, me.id)
         })
     };
     let is_candidate = |(id, response): (&PeerId, &LeaderQueryReply)| {
-        is_later(&response.vote) && response.vote.voted_for == *id
+        has_later_term(&response.vote) && response.vote.voted_for == *id
     };
-    LeaderVerdict::GivenUp { rank: better().count(), is_contested: better().any(is_candidate) }
+    let rank = better_voters().count();
+    let is_contested = better_voters().any(is_candidate);
+    LeaderVerdict::GivenUp { rank, is_contested }
 }
 
 /// Returns whether these voters include a quorum of `config`.
