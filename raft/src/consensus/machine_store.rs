@@ -42,13 +42,14 @@ pub(crate) struct MachineStore {
     index: Arc<watch::Sender<LogIndex>>,
     /// [`crate::StateMachine::version`].
     version: Arc<watch::Sender<u32>>,
-    /// The voters of all configurations that were applied since the start, including those that were removed since.
+    /// The voters of all configurations that were applied since the start, including those that
+    /// were removed since.
     past_voters: Arc<watch::Sender<BTreeSet<PeerId>>>,
     history: Arc<History>,
     snapshots: Arc<SnapshotManager>,
     blocking: BlockingExecutor,
-    /// Receives the reason when the machine panics, which openraft would notice only at its next use of the
-    /// machine; and when writing a snapshot fails.
+    /// Receives the reason when the machine panics, which openraft would notice only at its next
+    /// use of the machine; and when writing a snapshot fails.
     failure: watch::Sender<Option<String>>,
 }
 
@@ -81,7 +82,8 @@ impl fmt::Debug for MachineStore {
 }
 
 impl MachineStore {
-    /// Creates the store with an empty machine. `failure` receives the reason if the machine panics, because this replica must then stop.
+    /// Creates the store with an empty machine. `failure` receives the reason if the machine
+    /// panics, because this replica must then stop.
     pub(crate) fn new(
         machine: Box<dyn AnyMachine>,
         snapshots: SnapshotStore,
@@ -93,8 +95,16 @@ impl MachineStore {
         let applied = AppliedState { machine, last: None, membership: StoredMembership::default() };
         let applied = Arc::new(RwLock::new(applied));
         let snapshots = Arc::new(SnapshotManager::new(snapshots));
-        let (index, past_voters) = Default::default();
-        Self { applied, index, version, past_voters, history, snapshots, blocking, failure }
+        Self {
+            applied,
+            index: Arc::default(),
+            version,
+            past_voters: Arc::default(),
+            history,
+            snapshots,
+            blocking,
+            failure,
+        }
     }
 
     /// Returns the history, which this store keeps up to date with the applied entries.
@@ -113,10 +123,11 @@ impl MachineStore {
     }
 
     fn record_version(&self, version: u32) {
-        self.version.send_if_modified(|noted| std::mem::replace(noted, version) != version);
+        self.version.send_if_modified(|current| std::mem::replace(current, version) != version);
     }
 
-    /// Waits until a configuration was applied in which this node votes, even if the next one removed it at once.
+    /// Waits until a configuration was applied in which this node votes, even if the next one
+    /// removed it at once.
     pub(crate) async fn wait_for_vote(&self, id: PeerId) {
         // `self` keeps the channel open.
         drop(self.past_voters.subscribe().wait_for(|voters| voters.contains(&id)).await);
@@ -141,7 +152,7 @@ impl MachineStore {
         self.read().machine.own_files()
     }
 
-    /// Reports that this replica can't continue. The first reason stays.
+    /// Reports that this replica can't continue. Only the first reason is kept.
     pub(crate) fn fail(&self, reason: String) {
         self.failure.send_if_modified(|failure| {
             let is_first = failure.is_none();
@@ -150,16 +161,18 @@ impl MachineStore {
         });
     }
 
-    /// Calls `view` with the machine between two entries, and returns the result with the index of the last
-    /// applied entry. `S` must be the type that the replica was opened with.
+    /// Calls `view` with the machine between two entries, and returns the result with the index of
+    /// the last applied entry. `S` must be the type that the replica was opened with.
     pub(crate) fn read_machine_with_index<S: Any, T>(
         &self,
         view: impl FnOnce(&S) -> T,
     ) -> (LogIndex, T) {
         let applied = self.read();
         let machine = applied.machine.as_any().downcast_ref().expect("a machine keeps its type");
+
         // A placeholder machine has applied nothing, but the replica's index must not go back.
-        (applied.last.map_or_else(|| *self.index.borrow(), |id| id.index), view(machine))
+        let index = applied.last.map_or_else(|| *self.index.borrow(), |id| id.index);
+        (index, view(machine))
     }
 
     /// Calls `view` with the machine, unless that would have to wait.
@@ -169,14 +182,14 @@ impl MachineStore {
 
     /// Drops the machine's state, and leaves a placeholder. Takes long for a large state.
     fn drop_state(&self) {
-        let old = {
+        let old_machine = {
             let mut applied = self.write();
-            let stand_in = applied.machine.placeholder();
+            let placeholder = applied.machine.placeholder();
             applied.last = None;
-            std::mem::replace(&mut applied.machine, stand_in)
+            std::mem::replace(&mut applied.machine, placeholder)
         };
-        // Readers need the lock meanwhile.
-        drop(old);
+        // Drop the state outside the lock, so that readers don't wait for it.
+        drop(old_machine);
     }
 
     fn read(&self) -> RwLockReadGuard<'_, AppliedState> {
@@ -201,37 +214,44 @@ impl RaftStateMachine<TypeConfig> for MachineStore {
     where
         I: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
     {
-        let (decoder, blocking) = (self.read().machine.decoder(), self.blocking);
+        let decoder = self.read().machine.decoder();
+        let blocking = self.blocking;
         let entries = entries.map(|next| {
-            let read = next.map(|(entry, responder)| {
+            let started = next.map(|(entry, responder)| {
+                let id = entry.log_id;
                 let command = command_of(&entry).cloned();
-                ((entry.log_id, command), change_of(entry, decoder, blocking), responder)
+                let decoding = decode_entry(entry, decoder, blocking);
+                (id, command, decoding, responder)
             });
             async {
-                let (id, change, responder) = read?;
-                Ok::<_, io::Error>((id, change.await?, responder))
+                let (id, command, decoding, responder) = started?;
+                let decoded = decoding.await?;
+                Ok::<_, io::Error>((id, command, decoded, responder))
             }
         });
+
         // Decode one entry ahead while the current one is applied.
         let mut entries = pin!(entries.buffered(2));
         while let Some(next) = entries.next().await {
-            let ((id, command), change, responder) = next?;
+            let (id, command, decoded, responder) = next?;
             self.wait_for_files().await?;
-            let response = {
-                let _watch =
+
+            // The machine, its position and the history change under one lock.
+            let outcome = {
+                let _panic_reporter =
                     MachinePanicReporter { failure: &self.failure, activity: "apply an entry" };
                 let mut applied = self.write();
                 applied.last = Some(id);
-                let response = match change {
+                let outcome = match decoded {
                     DecodedEntry::None => ApplyOutcome::default(),
                     DecodedEntry::Machine(entry) => {
-                        let before = applied.machine.version();
-                        let response = applied.machine.apply(entry);
+                        let previous_version = applied.machine.version();
+                        let outcome = applied.machine.apply(entry);
                         let version = applied.machine.version();
-                        if version != before {
+                        if version != previous_version {
                             self.record_version(version);
                         }
-                        response
+                        outcome
                     }
                     DecodedEntry::Membership(membership) => {
                         self.record_voters(&membership);
@@ -240,20 +260,24 @@ impl RaftStateMachine<TypeConfig> for MachineStore {
                     }
                 };
                 self.history.on_apply(id.into(), command.as_deref(), applied.machine.state());
-                response
+                outcome
             };
+
+            // Notify the waiting readers, and then the proposer.
             self.index.send_replace(id.index);
             if let Some(responder) = responder {
-                responder.send(response);
+                responder.send(outcome);
             }
+
             // Yield now and then, so that a long batch doesn't delay heartbeats on this thread.
             tokio::task::coop::consume_budget().await;
         }
         Ok(())
     }
 
-    /// Unless it is forced, openraft only learns of the newest snapshot this way. This crate writes snapshots itself,
-    /// because openraft treats a snapshot that doesn't fit on the disk as fatal, and writes none while an entry waits.
+    /// Unless it is forced, openraft only learns of the newest snapshot this way. This crate writes
+    /// snapshots itself, because openraft treats a snapshot that doesn't fit on the disk as fatal,
+    /// and writes none while an entry waits.
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Builder> {
         if force {
             return Some(self.get_snapshot_builder().await);
@@ -285,32 +309,34 @@ enum DecodedEntry {
     Membership(StoredMembership),
 }
 
-/// An entry of at least this size is decoded on a separate thread, because decoding it takes longer than waking a
-/// thread.
-const DECODED_ASIDE_BYTES: usize = 64 << 10;
+/// An entry of at least this size is decoded on a separate thread, because decoding it takes longer
+/// than waking a thread.
+const DECODE_ON_THREAD_BYTES: usize = 64 << 10;
 
-/// Decodes an entry. A large entry is started at once, a small one when the future is polled.
-fn change_of(
+/// Decodes an entry. Decoding starts at once for a large entry, and when the future is polled for a
+/// small entry.
+fn decode_entry(
     entry: Entry,
     decoder: EntryDecoder,
     blocking: BlockingExecutor,
 ) -> impl Future<Output = io::Result<DecodedEntry>> + Send {
     let id = entry.log_id;
     let bytes = command_bytes(&entry);
-    let read = move || match entry.payload {
+    let decode = move || match entry.payload {
         EntryPayload::Blank => Ok(DecodedEntry::None),
         EntryPayload::Membership(membership) => {
             Ok(DecodedEntry::Membership(StoredMembership::new(Some(id), membership)))
         }
         EntryPayload::Normal(command) => {
-            let entry = decoder(id.index, &command.0);
-            entry.map(DecodedEntry::Machine).map_err(|error| cannot_apply(id.index, &error))
+            let decoded = decoder(id.index, &command.0);
+            decoded.map(DecodedEntry::Machine).map_err(|error| cannot_apply(id.index, &error))
         }
     };
-    if bytes < DECODED_ASIDE_BYTES {
-        Either::Left(async { read() })
+
+    if bytes < DECODE_ON_THREAD_BYTES {
+        Either::Left(async { decode() })
     } else {
-        Either::Right(blocking.run(read))
+        Either::Right(blocking.run(decode))
     }
 }
 

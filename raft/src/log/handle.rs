@@ -22,12 +22,13 @@ use super::{
 };
 use crate::{Disk, HistogramSnapshot, OpenError, Options, StageProgress};
 
-/// The maximum length of a record's body, bytes. It is four times the largest entry that a queue proposes, and the
-/// most memory that recovery uses for one record.
+/// The maximum length of a record's body, bytes. It is four times the largest entry that a queue
+/// proposes, and the most memory that recovery uses for one record.
 pub const RECORD_BYTES_MAX: usize = 64 << 20;
 
-/// The most bytes that may wait for the disk, unless a single write is larger. A disk that falls further behind
-/// counts as failed, and the write that would exceed the limit poisons the log. A replica lets its entries wait at half of it.
+/// The most bytes that may wait for the disk, unless a single write is larger. A disk that falls
+/// further behind counts as failed, and the write that would exceed the limit poisons the log. A
+/// replica holds back new entries at half of this limit.
 pub const BACKLOG_BYTES_MAX: u64 = 256 << 20;
 
 /// One entry: its index, and the bytes that the log's owner encodes (log id and payload).
@@ -44,15 +45,15 @@ pub struct StoredEntry {
 pub enum Record {
     /// Replaces the stored vote.
     Vote(Bytes),
-    /// Sets the last commit, as a hint for the next start. This record by itself causes no fsync, so after a power cut
-    /// an older commit may come back.
+    /// Sets the last commit, as a hint for the next start. This record by itself causes no fsync,
+    /// so after a power cut an older commit may come back.
     Committed(Bytes),
     /// Appends the next entry to the log.
     Append(StoredEntry),
     /// Removes the entries from this index on.
     TruncateFrom(u64),
-    /// Removes all entries up to and including `upto`. If `upto` is beyond the last entry, the log continues at
-    /// `upto + 1`. A purge below an earlier one changes nothing.
+    /// Removes all entries up to and including `upto`. If `upto` is beyond the last entry, the log
+    /// continues at `upto + 1`. A purge below an earlier one changes nothing.
     Purge {
         /// The greatest index to remove.
         upto: u64,
@@ -75,8 +76,8 @@ pub struct LogMetrics {
 pub struct LogOptions {
     /// The size of a segment, bytes, at most 1 GiB. Purging frees whole segments.
     pub segment_bytes: u64,
-    /// The number of bytes of the newest entries that stay in memory, so that replication and apply don't have to
-    /// read the disk. Entries that wait for the disk always stay in memory.
+    /// The number of bytes of the newest entries that stay in memory, so that replication and apply
+    /// don't have to read the disk. Entries that wait for the disk always stay in memory.
     pub cache_bytes: u64,
 }
 
@@ -96,13 +97,15 @@ pub struct RecoveredState {
     pub committed: Option<Bytes>,
     /// The greatest index purged and its encoded log id.
     pub purged: Option<(u64, Bytes)>,
-    /// The lowest index in the log. For an empty log, the index of its next entry (0 if the log is new).
+    /// The lowest index in the log. For an empty log, the index of its next entry (0 if the log is
+    /// new).
     pub first_index: u64,
     /// The last entry. `None` if the log is empty.
     pub last: Option<StoredEntry>,
 }
 
-/// A cheap handle to an open log. Clones share the log. Call [`Log::close`] before opening the directory again.
+/// A cheap handle to an open log. Clones share the log. Call [`Log::close`] before opening the
+/// directory again.
 #[derive(Clone)]
 pub struct Log {
     inner: Arc<Inner>,
@@ -126,12 +129,12 @@ enum WriterMode {
 }
 
 impl Log {
-    /// Opens the log in `dir`, creates it if it doesn't exist, and removes an incomplete tail. All recovered data is
-    /// durable when this returns.
+    /// Opens the log in `dir`, creates it if it doesn't exist, and removes an incomplete tail. All
+    /// recovered data is durable when this returns.
     ///
     /// # Errors
-    /// [`OpenError::Corrupt`] or [`OpenError::DataLost`] if the disk lost data that it had confirmed; nothing was changed then.
-    /// Also [`OpenError::Options`] and [`OpenError::Io`].
+    /// [`OpenError::Corrupt`] or [`OpenError::DataLost`] if the disk lost data that it had
+    /// confirmed; nothing was changed then. Also [`OpenError::Options`] and [`OpenError::Io`].
     pub fn open(
         disk: Arc<dyn Disk>,
         dir: &Path,
@@ -152,17 +155,20 @@ impl Log {
             let reason = format!("a log segment of {} bytes exceeds 1 GiB", options.segment_bytes);
             return Err(OpenError::Options(reason));
         }
+
         let is_threaded = disk.is_threaded();
         let mut opened = checked.open(disk.as_ref(), dir)?;
-        let segment = opened.segments.last().map_or(0, |segment| segment.sequence);
-        let end_file = EndFile::open(&*disk, dir, RecordPosition { segment, offset: opened.end })
+        let last_segment = opened.segments.last().map_or(0, |segment| segment.sequence);
+        let end = RecordPosition { segment: last_segment, offset: opened.end };
+        let end_file = EndFile::open(&*disk, dir, end)
             .map_err(|source| io_error("cannot write the log's end", source))?;
         let shared = Arc::new(Shared::new(&mut opened, end_file, options.cache_bytes));
-        let recovered = recovered(&shared, &opened)?;
+        let recovered = recovered_state(&shared, &opened)?;
+
         let writer = Writer::new(Arc::clone(&disk), dir, options, opened, Arc::clone(&shared));
         let writer_mode = if is_threaded {
-            // Writing on Raft's own thread would make the slowest writes 4 ms faster, but a hanging disk would then
-            // also block the node's reads and calls.
+            // Writing on Raft's own thread would make the slowest writes 4 ms faster, but a hanging
+            // disk would then also block the node's reads and calls.
             let thread = std::thread::Builder::new()
                 .name("raft-log".to_owned())
                 .spawn(move || writer.run())
@@ -171,19 +177,22 @@ impl Log {
         } else {
             WriterMode::Inline { writer: Box::new(Mutex::new(writer)), disk: Arc::clone(&disk) }
         };
+
         let inner =
             Inner { shared, writer_mode, disk, dir: dir.to_owned(), lacks_files: false.into() };
         Ok((Self { inner: Arc::new(inner) }, recovered))
     }
 
-    /// Queues records after all records queued before. [`Log::read`] and [`Log::last_index`] show their changes when
-    /// this returns. `durable` is called exactly once, after the fsync or with an error. It runs on the log's thread
-    /// (in simulation: before this returns, unless the disk is slow) and must be quick.
+    /// Queues records after all records queued before. [`Log::read`] and [`Log::last_index`] show
+    /// their changes when this returns. `durable` is called exactly once, after the fsync or with
+    /// an error. It runs on the log's thread (in simulation: before this returns, unless the disk
+    /// is slow) and must be quick.
     ///
     /// # Errors
-    /// `durable` gets `InvalidInput` if an entry doesn't follow the last one or is too large. None of this call's
-    /// records were accepted then, and the log keeps working. It gets any other error if the log has failed or is
-    /// closed. The records may or may not be on disk then, and every later call fails.
+    /// `durable` gets `InvalidInput` if an entry doesn't follow the last one or is too large. None
+    /// of this call's records were accepted then, and the log keeps working. It gets any other
+    /// error if the log has failed or is closed. The records may or may not be on disk then, and
+    /// every later call fails.
     pub fn write(
         &self,
         records: Vec<Record>,
@@ -192,8 +201,9 @@ impl Log {
         self.enqueue(QueuedWrite { records, ends_segment: false, durable: Box::new(durable) });
     }
 
-    /// Starts a new segment after all queued records, so that a purge can delete them from the disk. Afterwards it deletes the
-    /// segments that have no entry left. `durable` is called as in [`Log::write`], before that deletion.
+    /// Starts a new segment after all queued records, so that a purge can delete them from the
+    /// disk. Afterwards it deletes the segments that have no entry left. `durable` is called as in
+    /// [`Log::write`], before that deletion.
     pub fn end_segment(&self, durable: impl FnOnce(io::Result<()>) + Send + 'static) {
         let durable = Box::new(durable);
         self.enqueue(QueuedWrite { records: Vec::new(), ends_segment: true, durable });
@@ -204,6 +214,8 @@ impl Log {
             durable(Err(error));
             return;
         }
+
+        // Without a writer thread, this call does the writing, or schedules it if the disk is slow.
         let WriterMode::Inline { disk, .. } = &self.inner.writer_mode else { return };
         let delay = disk.delay();
         if delay.is_zero() {
@@ -217,8 +229,9 @@ impl Log {
         }
     }
 
-    /// Returns the entries of `range` that the log has, in order. The result fits into `max_bytes`, but has at least
-    /// one entry if there is any. Entries that are no longer in memory are read from disk, which blocks.
+    /// Returns the entries of `range` that the log has, in order. The result fits into `max_bytes`,
+    /// but has at least one entry if there is any. Entries that are no longer in memory are read
+    /// from disk, which blocks.
     ///
     /// # Errors
     /// If the disk fails, an entry on it is damaged, or the log has failed.
@@ -246,7 +259,8 @@ impl Log {
         self.inner.shared.first_index()
     }
 
-    /// Returns the size of the records in the log's files, bytes. Purged records count until their segment is deleted.
+    /// Returns the size of the records in the log's files, bytes. Purged records count until their
+    /// segment is deleted.
     pub fn disk_bytes(&self) -> u64 {
         self.inner.shared.disk_bytes()
     }
@@ -256,7 +270,8 @@ impl Log {
         self.inner.shared.segments()
     }
 
-    /// Returns the last entry that must be purged before all earlier segments than this one can be deleted.
+    /// Returns the last entry that must be purged so that all segments before this one can be
+    /// deleted.
     pub fn last_index_before(&self, segment: u32) -> Option<u64> {
         self.inner.shared.last_index_before(segment)
     }
@@ -266,7 +281,8 @@ impl Log {
         self.inner.shared.synced_index()
     }
 
-    /// Returns whether writes wait for the disk, and a number that changes when the disk completes one.
+    /// Returns whether writes wait for the disk, and a number that changes when the disk completes
+    /// one.
     pub(crate) fn sync_progress(&self) -> StageProgress {
         self.inner.shared.sync_progress()
     }
@@ -281,19 +297,21 @@ impl Log {
         self.inner.shared.sync_end()
     }
 
-    /// Checks that the needed segments are still in the directory. Writes to a deleted file succeed, and are gone after a restart.
-    /// It blocks on the disk.
+    /// Checks that the needed segments are still in the directory. Writes to a deleted file
+    /// succeed, and are gone after a restart. It blocks on the disk.
     pub(crate) fn check_files(&self) {
         let Inner { shared, disk, dir, lacks_files, .. } = &*self.inner;
-        // The writer may start and delete segments meanwhile, so only those count that are needed before and after the listing.
-        let last = *shared.needed_segments().end();
+        // The writer may start and delete segments meanwhile, so check only the segments that are
+        // needed both before and after the listing.
+        let last_needed = *shared.needed_segments().end();
         let files = match disk.list(dir) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return,
             listed => listed.unwrap_or_default(),
         };
-        let is_gone = |segment| !files.contains(&recovery::segment_path(dir, segment));
-        lacks_files
-            .store((*shared.needed_segments().start()..=last).any(is_gone), Ordering::Relaxed);
+        let first_needed = *shared.needed_segments().start();
+
+        let is_missing = |segment| !files.contains(&recovery::segment_path(dir, segment));
+        lacks_files.store((first_needed..=last_needed).any(is_missing), Ordering::Relaxed);
     }
 
     /// Whether the last [`Log::check_files`] found a segment missing.
@@ -306,13 +324,15 @@ impl Log {
         self.inner.shared.metrics()
     }
 
-    /// Returns whether a write or an fsync has failed. This state is permanent, and the owner must end the process.
+    /// Returns whether a write or an fsync has failed. This state is permanent, and the owner must
+    /// end the process.
     pub fn is_poisoned(&self) -> bool {
         self.inner.shared.is_poisoned()
     }
 
-    /// Writes and syncs all queued records and ends the log's thread. It blocks until that is done, so don't call it
-    /// from a callback. Later calls on any clone fail. A second call changes nothing.
+    /// Writes and syncs all queued records and ends the log's thread. It blocks until that is done,
+    /// so don't call it from a callback. Later calls on any clone fail. A second call changes
+    /// nothing.
     ///
     /// # Errors
     /// If the log has failed, now or earlier.
@@ -347,8 +367,8 @@ impl Inner {
     /// Writes all queued records if there is no separate thread.
     fn write_queued(&self) {
         if let WriterMode::Inline { writer, .. } = &self.writer_mode {
-            let settled = lock_writer(writer).write_queued();
-            settled.call_back();
+            let completions = lock_writer(writer).write_queued();
+            completions.run_callbacks();
         }
     }
 }
@@ -360,15 +380,19 @@ impl Drop for Inner {
     }
 }
 
-fn recovered(shared: &Shared, opened: &recovery::OpenedLog) -> Result<RecoveredState, OpenError> {
+fn recovered_state(
+    shared: &Shared,
+    opened: &recovery::OpenedLog,
+) -> Result<RecoveredState, OpenError> {
     let state = &opened.state;
     let last = match state.extent.last() {
         Some(index) => shared
             .plan_read(index..index + 1, 0)
-            .and_then(|reads| reads.into_iter().next().map(ReadSource::fetch).transpose())
+            .and_then(|sources| sources.into_iter().next().map(ReadSource::fetch).transpose())
             .map_err(|source| io_error("cannot read the log's last entry", source))?,
         None => None,
     };
+
     Ok(RecoveredState {
         vote: state.vote.clone(),
         committed: state.committed.clone(),

@@ -2,9 +2,9 @@
 //! positions of the others.
 //!
 //! There are two views of the entries, because writing happens later than the call. `extent` and
-//! `recent` are the callers' view. `entry_index` is the writer's view, and follows record by record. An
-//! entry older than the recent ones has been written, and no queued record changes it, so `entry_index`
-//! is correct for it.
+//! `recent` are the callers' view. `entry_index` is the writer's view, and follows record by
+//! record. An entry older than the recent ones has been written, and no queued record changes it,
+//! so `entry_index` is correct for it.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -44,7 +44,7 @@ pub(super) struct QueuedWrite {
 
 /// An entry in memory, and the number of the `write` call that added it.
 struct CachedEntry {
-    write: u64,
+    write_number: u64,
     entry: StoredEntry,
 }
 
@@ -69,11 +69,12 @@ struct State {
     end: u64,
     queue: Vec<QueuedWrite>,
     backlog_bytes: u64,
-    /// The number of accepted `write` calls, and how many of them have been written.
-    writes: u64,
-    written: u64,
+    /// The number of accepted `write` calls.
+    accepted_writes: u64,
+    /// The number of accepted `write` calls that have been written.
+    completed_writes: u64,
     /// How many times an fsync of `log-end` has begun or ended. It is odd during one.
-    end_sync_edges: u64,
+    end_sync_events: u64,
     failure: Option<(io::ErrorKind, String)>,
     is_closing: bool,
 }
@@ -107,15 +108,21 @@ impl Shared {
             end: base + opened.end,
             queue: Vec::new(),
             backlog_bytes: 0,
-            writes: 0,
-            written: 0,
-            end_sync_edges: 0,
+            accepted_writes: 0,
+            completed_writes: 0,
+            end_sync_events: 0,
             failure: None,
             is_closing: false,
         };
-        let (syncs, written_bytes) = (Histogram::new(SYNC_BOUNDS_MS), AtomicU64::new(0));
-        let (state, wake) = (Mutex::new(state), Condvar::new());
-        Self { end_file, state, wake, cache_bytes, syncs, written_bytes }
+
+        Self {
+            end_file,
+            state: Mutex::new(state),
+            wake: Condvar::new(),
+            cache_bytes,
+            syncs: Histogram::new(SYNC_BOUNDS_MS),
+            written_bytes: AtomicU64::new(0),
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -125,7 +132,7 @@ impl Shared {
     /// Queues a write, or returns the callback with the error.
     pub(super) fn enqueue(&self, write: QueuedWrite) -> Result<(), (io::Error, WriteCallback)> {
         let mut state = self.lock();
-        if let Err(error) = state.take(&write.records) {
+        if let Err(error) = state.accept(&write.records) {
             return Err((error, write.durable));
         }
         state.queue.push(write);
@@ -158,17 +165,18 @@ impl Shared {
         let state = self.lock();
         state.check_usable()?;
         let range = range.start.max(state.extent.first)..range.end.min(state.extent.next);
-        let mut reads = Vec::new();
+
+        let mut sources = Vec::new();
         let mut bytes = 0;
         for index in range {
-            let (read, size) = state.find(index)?;
+            let (source, size) = state.find(index)?;
             bytes += size;
-            if bytes > max_bytes && !reads.is_empty() {
+            if bytes > max_bytes && !sources.is_empty() {
                 break;
             }
-            reads.push(read);
+            sources.push(source);
         }
-        Ok(reads)
+        Ok(sources)
     }
 
     pub(super) fn last_index(&self) -> Option<u64> {
@@ -186,6 +194,7 @@ impl Shared {
         if from >= state.extent.next {
             return 0;
         }
+
         match state.entry_index.get(from).and_then(|location| state.position(location)) {
             Some(position) => state.end.saturating_sub(position) + state.backlog_bytes,
             None => state.recent_bytes_from(from),
@@ -225,21 +234,29 @@ impl Shared {
 
     pub(super) fn sync_progress(&self) -> StageProgress {
         let state = self.lock();
-        let waits = state.writes > state.written || state.end_sync_edges % 2 == 1;
-        // Starting a segment and deleting segments take several fsyncs, which may all be slow.
-        let ends = [state.segments.first_key_value(), state.segments.last_key_value()];
-        let segments: u64 = ends.into_iter().flatten().map(|(number, _)| u64::from(*number)).sum();
-        let steps = state.written + state.end_sync_edges + segments + self.syncs.timings().count();
+        let is_waiting =
+            state.accepted_writes > state.completed_writes || state.end_sync_events % 2 == 1;
+        let waiting_bytes = if is_waiting { Some(state.backlog_bytes) } else { None };
+
+        // Starting a segment and deleting segments take several fsyncs, which may all be slow. So
+        // each of them counts as progress.
+        let outer_segments = [state.segments.first_key_value(), state.segments.last_key_value()];
+        let segment_steps: u64 =
+            outer_segments.into_iter().flatten().map(|(sequence, _)| u64::from(*sequence)).sum();
+        let steps = state.completed_writes
+            + state.end_sync_events
+            + segment_steps
+            + self.syncs.timings().count();
         let done = steps + self.written_bytes.load(Ordering::Relaxed);
-        StageProgress { waiting_bytes: waits.then_some(state.backlog_bytes), done }
+        StageProgress { waiting_bytes, done }
     }
 
     /// Syncs `log-end`, on another thread than the writer's.
     pub(super) fn sync_end(&self) -> io::Result<()> {
-        self.lock().end_sync_edges += 1;
-        let synced = self.end_file.sync();
-        self.lock().end_sync_edges += 1;
-        synced
+        self.lock().end_sync_events += 1;
+        let result = self.end_file.sync();
+        self.lock().end_sync_events += 1;
+        result
     }
 
     pub(super) fn metrics(&self) -> LogMetrics {
@@ -249,8 +266,8 @@ impl Shared {
         }
     }
 
-    pub(super) fn count_sync(&self, took: Duration) {
-        self.syncs.record(took);
+    pub(super) fn count_sync(&self, duration: Duration) {
+        self.syncs.record(duration);
     }
 
     pub(super) fn count_written(&self, bytes: usize) {
@@ -271,7 +288,8 @@ impl Shared {
         self.lock().check_healthy()
     }
 
-    /// Makes every later call fail, and returns the queued writes, whose callbacks must still be called.
+    /// Makes every later call fail, and returns the queued writes, whose callbacks must still be
+    /// called.
     pub(super) fn poison(&self, error: &io::Error) -> Vec<QueuedWrite> {
         let mut state = self.lock();
         state.fail(error.kind(), error.to_string());
@@ -301,7 +319,8 @@ impl Shared {
         (state.segments.keys().next().copied(), state.entry_index.oldest_segment())
     }
 
-    /// Records that `writes` calls with `bytes` bytes in total have been written, with the changes in `index_updates`.
+    /// Records that `writes` calls with `bytes` bytes in total have been written, with the changes
+    /// in `index_updates`.
     pub(super) fn record_written(
         &self,
         index_updates: &[IndexUpdate],
@@ -310,10 +329,10 @@ impl Shared {
         end: u64,
     ) {
         let mut state = self.lock();
-        for change in index_updates {
-            state.entry_index.apply(change);
+        for update in index_updates {
+            state.entry_index.apply(update);
         }
-        state.written += writes;
+        state.completed_writes += writes;
         state.backlog_bytes -= bytes;
         state.end = end;
         state.evict(self.cache_bytes);
@@ -323,8 +342,10 @@ impl Shared {
 impl State {
     /// Checks the records and applies them to the callers' view. After an error nothing has
     /// changed, except that a full backlog poisons the log.
-    fn take(&mut self, records: &[Record]) -> io::Result<()> {
+    fn accept(&mut self, records: &[Record]) -> io::Result<()> {
         self.check_usable()?;
+
+        // Check the records against a copy of the extent, so that an error changes nothing.
         let mut extent = self.extent;
         let mut bytes = 0;
         for record in records {
@@ -335,37 +356,42 @@ impl State {
             extent.apply(record).map_err(invalid)?;
             bytes += size as u64;
         }
+
         if self.backlog_bytes > 0 && self.backlog_bytes + bytes > BACKLOG_BYTES_MAX {
             let reason = format!("the disk is {} bytes behind", self.backlog_bytes);
             self.fail(io::ErrorKind::TimedOut, reason);
             return self.check_healthy();
         }
+
         self.extent = extent;
         self.backlog_bytes += bytes;
-        self.writes += 1;
+        self.accepted_writes += 1;
         for record in records {
-            self.remember(record);
+            self.update_cache(record);
         }
         Ok(())
     }
 
-    fn remember(&mut self, record: &Record) {
+    fn update_cache(&mut self, record: &Record) {
         match record {
             Record::Vote(_) | Record::Committed(_) => {}
             Record::Append(entry) => {
                 self.recent_bytes += size_in_memory(entry);
-                self.recent.push_back(CachedEntry { write: self.writes, entry: entry.clone() });
+                self.recent.push_back(CachedEntry {
+                    write_number: self.accepted_writes,
+                    entry: entry.clone(),
+                });
             }
             Record::TruncateFrom(index) => {
-                while self.recent.back().is_some_and(|recent| recent.entry.index >= *index) {
-                    self.recent.pop_back().inspect(|recent| {
-                        self.recent_bytes -= size_in_memory(&recent.entry);
-                    });
+                while self.recent.back().is_some_and(|cached| cached.entry.index >= *index) {
+                    if let Some(cached) = self.recent.pop_back() {
+                        self.recent_bytes -= size_in_memory(&cached.entry);
+                    }
                 }
             }
             Record::Purge { upto, .. } => {
-                while self.recent.front().is_some_and(|recent| recent.entry.index <= *upto) {
-                    self.forget_oldest();
+                while self.recent.front().is_some_and(|cached| cached.entry.index <= *upto) {
+                    self.evict_oldest();
                 }
             }
         }
@@ -374,15 +400,18 @@ impl State {
     /// Removes the oldest written entries from memory until the rest fits into `cache_bytes`.
     fn evict(&mut self, cache_bytes: u64) {
         while self.recent_bytes > cache_bytes
-            && self.recent.front().is_some_and(|recent| recent.write <= self.written)
+            && self
+                .recent
+                .front()
+                .is_some_and(|cached| cached.write_number <= self.completed_writes)
         {
-            self.forget_oldest();
+            self.evict_oldest();
         }
     }
 
-    fn forget_oldest(&mut self) {
-        if let Some(recent) = self.recent.pop_front() {
-            self.recent_bytes -= size_in_memory(&recent.entry);
+    fn evict_oldest(&mut self) {
+        if let Some(cached) = self.recent.pop_front() {
+            self.recent_bytes -= size_in_memory(&cached.entry);
         }
     }
 
@@ -391,6 +420,7 @@ impl State {
         if let Some(entry) = self.recent(index) {
             return Ok((ReadSource::Memory(entry.clone()), entry.bytes.len() as u64));
         }
+
         let location = self.entry_index.get(index);
         let segment = location.and_then(|location| self.segments.get(&location.segment));
         match location.zip(segment.cloned()) {
@@ -404,11 +434,11 @@ impl State {
     fn recent(&self, index: u64) -> Option<&StoredEntry> {
         let first = self.recent.front()?.entry.index;
         let position = usize::try_from(index.checked_sub(first)?).ok()?;
-        self.recent.get(position).map(|recent| &recent.entry)
+        self.recent.get(position).map(|cached| &cached.entry)
     }
 
     fn recent_bytes_from(&self, index: u64) -> u64 {
-        let newest_first = self.recent.iter().rev().map(|recent| &recent.entry);
+        let newest_first = self.recent.iter().rev().map(|cached| &cached.entry);
         newest_first.take_while(|entry| entry.index >= index).map(size_in_memory).sum()
     }
 

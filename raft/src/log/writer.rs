@@ -18,25 +18,28 @@ use super::{
 };
 use crate::Disk;
 
-/// Zeros that are written ahead of the records. If an fsync doesn't change the file's size, the file system doesn't
-/// have to journal it (measured with 16 entries a batch: 110 µs instead of 235 µs).
+/// Zeros that are written ahead of the records. If an fsync doesn't change the file's size, the
+/// file system doesn't have to journal it (measured with 16 entries a batch: 110 µs instead of 235
+/// µs).
 static ZEROS: [u8; 256 << 10] = [0; 256 << 10];
-/// A record of this size is written without a copy, and without zeros after it: the next large record would overwrite them at once.
+/// A record of this size is written without a copy, and without zeros after it: the next large
+/// record would overwrite them at once.
 const LARGE_BYTES: u64 = 64 << 10;
 /// Zeros are written again once this many bytes of small records have followed a large one.
 const UNFILLED_BYTES: u64 = 16 << 10;
 /// The greatest size of a segment, bytes.
 pub(super) const SEGMENT_BYTES_MAX: u64 = 1 << 30;
-/// Each segment takes a file descriptor. So on a disk whose free space is known, their size doubles with every this many
-/// segments.
-const SEGMENTS_OF_A_SIZE: usize = 16;
+/// Each segment takes a file descriptor. So on a disk whose free space is known, the segment size
+/// doubles each time that this many segments have been added.
+const SEGMENTS_PER_DOUBLING: usize = 16;
 
 /// The owner of the files for writing.
 pub(super) struct Writer {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
-    /// The size of a segment in the options, and the size of the current segment.
-    least_segment_bytes: u64,
+    /// The size of a segment in the options.
+    min_segment_bytes: u64,
+    /// The size of the current segment.
     segment_bytes: u64,
     shared: Arc<Shared>,
     segment: Arc<Segment>,
@@ -54,9 +57,10 @@ pub(super) struct Writer {
     state: LogStateCheckpoint,
     /// Encoded records that aren't written yet. They begin at `end`.
     buffer: Vec<u8>,
-    /// The changes that the encoded records make to the positions.
+    /// The changes that the encoded records make to the entry index.
     index_updates: Vec<IndexUpdate>,
-    /// Whether a purge was written, or a segment was ended on request, since the last time that segments were freed.
+    /// Whether a purge was written, or a segment was ended on request, since the last time that
+    /// segments were freed.
     may_free_segments: bool,
 }
 
@@ -65,7 +69,7 @@ pub(super) struct Writer {
 pub(super) struct WriteCompletions(VecDeque<(WriteCallback, io::Result<()>)>);
 
 impl WriteCompletions {
-    pub(super) fn call_back(mut self) {
+    pub(super) fn run_callbacks(mut self) {
         self.complete_all();
     }
 
@@ -105,7 +109,7 @@ impl Writer {
         Self {
             disk,
             dir: dir.to_owned(),
-            least_segment_bytes: options.segment_bytes,
+            min_segment_bytes: options.segment_bytes,
             segment_bytes: options.segment_bytes,
             shared,
             segment: Arc::clone(opened.segments.last().expect("an open log has a segment")),
@@ -124,10 +128,10 @@ impl Writer {
     /// Runs on the log's thread until the log is closed.
     pub(super) fn run(mut self) {
         let _guard = PoisonOnPanic(Arc::clone(&self.shared));
-        self.attempt(Self::mark);
+        self.run_or_poison(Self::mark);
         while let Some(batch) = self.shared.next_batch() {
-            self.sync_batch(batch).call_back();
-            self.attempt(Self::maintain_segments);
+            self.sync_batch(batch).run_callbacks();
+            self.run_or_poison(Self::maintain_segments);
         }
         self.finish();
     }
@@ -135,26 +139,26 @@ impl Writer {
     /// Writes all queued records. For logs without a separate thread.
     pub(super) fn write_queued(&mut self) -> WriteCompletions {
         let batch = self.shared.take_queue();
-        let settled = self.sync_batch(batch);
-        self.attempt(Self::maintain_segments);
-        settled
+        let completions = self.sync_batch(batch);
+        self.run_or_poison(Self::maintain_segments);
+        completions
     }
 
     /// Marks and syncs everything that was written.
     pub(super) fn finish(&mut self) {
-        self.attempt(Self::mark);
-        self.attempt(Self::sync);
-        self.attempt(|writer| writer.shared.end_file.sync());
+        self.run_or_poison(Self::mark);
+        self.run_or_poison(Self::sync);
+        self.run_or_poison(|writer| writer.shared.end_file.sync());
     }
 
     fn sync_batch(&mut self, batch: Vec<QueuedWrite>) -> WriteCompletions {
         let result = self.persist(&batch).map_err(|error| self.with_directory(&error));
-        let mut settled = WriteCompletions::default();
-        settled.add(batch, result.as_ref().err());
+        let mut completions = WriteCompletions::default();
+        completions.add(batch, result.as_ref().err());
         if let Err(error) = result {
-            settled.add(self.shared.poison(&error), Some(&error));
+            completions.add(self.shared.poison(&error), Some(&error));
         }
-        settled
+        completions
     }
 
     /// Adds the log's directory to an error, because the operator must know which disk is full.
@@ -164,25 +168,27 @@ impl Writer {
 
     /// Does work that no caller waits for. A failure still poisons the log, because a disk that has
     /// failed one write must not be trusted with another.
-    fn attempt(&mut self, task: impl FnOnce(&mut Self) -> io::Result<()>) {
+    fn run_or_poison(&mut self, task: impl FnOnce(&mut Self) -> io::Result<()>) {
         if self.shared.is_poisoned() {
             return;
         }
+
         if let Err(error) = task(self) {
             let error = self.with_directory(&error);
-            let mut settled = WriteCompletions::default();
-            settled.add(self.shared.poison(&error), Some(&error));
-            settled.call_back();
+            let mut completions = WriteCompletions::default();
+            completions.add(self.shared.poison(&error), Some(&error));
+            completions.run_callbacks();
         }
     }
 
     fn persist(&mut self, batch: &[QueuedWrite]) -> io::Result<()> {
-        let mut bytes = 0;
-        let mut has_promises = false;
+        let mut batch_bytes = 0;
+        let mut needs_fsync = false;
         for record in batch.iter().flat_map(|queued| &queued.records) {
             self.encode(record)?;
-            bytes += format::encoded_len(record) as u64;
-            has_promises |= !matches!(record, Record::Committed(_));
+            batch_bytes += format::encoded_len(record) as u64;
+            // A commit is only a hint, so it causes no fsync by itself.
+            needs_fsync |= !matches!(record, Record::Committed(_));
         }
 
         if batch.iter().any(|queued| queued.ends_segment) {
@@ -194,14 +200,16 @@ impl Writer {
 
         self.flush()?;
         let is_probe = batch.iter().any(|queued| queued.records.is_empty());
-        if has_promises || is_probe && self.synced < self.end {
+        if needs_fsync || (is_probe && self.synced < self.end) {
             self.sync()?;
         } else if is_probe {
-            // A disk may skip the fsync of a file that hasn't changed.
+            // A disk may skip the fsync of a file that hasn't changed, so probe it with a write to
+            // `log-end`.
             self.record_end()?;
         }
-        let end = self.segment.base + self.end;
-        self.shared.record_written(&self.index_updates, batch.len() as u64, bytes, end);
+
+        let log_end = self.segment.base + self.end;
+        self.shared.record_written(&self.index_updates, batch.len() as u64, batch_bytes, log_end);
         self.index_updates.clear();
         Ok(())
     }
@@ -211,6 +219,7 @@ impl Writer {
         if self.next_offset() + len > self.segment_bytes && self.has_records() {
             self.roll()?;
         }
+
         self.state.apply(record).map_err(io::Error::other)?;
         let position = self.next_position();
         if len < LARGE_BYTES {
@@ -218,6 +227,8 @@ impl Writer {
         } else {
             self.write_large(record, position)?;
         }
+
+        // The entry index gets these changes once the whole batch is written.
         match record {
             Record::Append(entry) => {
                 let location = EntryLocation::new(position, entry.bytes.len());
@@ -240,6 +251,7 @@ impl Writer {
         let body = format::encode_head(record, position, &mut self.buffer);
         let end = self.next_offset() + body.len() as u64;
         self.filled = self.filled.max(end + UNFILLED_BYTES);
+
         self.flush()?;
         self.segment.file.write_at(body, self.end)?;
         self.shared.count_written(body.len());
@@ -263,6 +275,7 @@ impl Writer {
     fn roll(&mut self) -> io::Result<()> {
         self.flush()?;
         self.sync()?;
+
         let sequence = self.segment.sequence.checked_add(1);
         let header = SegmentHeader {
             segment: sequence.ok_or_else(|| io::Error::other("no segment number is left"))?,
@@ -273,15 +286,18 @@ impl Writer {
         let (segment, begin) = create_segment(self.disk.as_ref(), &self.dir, &header)?;
         self.segment = Arc::new(segment);
         self.shared.add_segment(Arc::clone(&self.segment));
+
         if self.disk.space().is_some() {
-            let doublings = (self.shared.segment_count() / SEGMENTS_OF_A_SIZE).min(30);
-            self.segment_bytes = (self.least_segment_bytes << doublings).min(SEGMENT_BYTES_MAX);
+            let doublings = (self.shared.segment_count() / SEGMENTS_PER_DOUBLING).min(30);
+            self.segment_bytes = (self.min_segment_bytes << doublings).min(SEGMENT_BYTES_MAX);
         }
+
         self.begin = begin;
         self.end = begin;
         self.synced = begin;
         self.filled = begin;
         self.marked = 0;
+
         self.record_end()?;
         self.shared.end_file.sync()
     }
@@ -290,13 +306,16 @@ impl Writer {
         if self.buffer.is_empty() {
             return Ok(());
         }
+
         self.segment.file.write_at(&self.buffer, self.end)?;
         self.shared.count_written(self.buffer.len());
         self.end = self.next_offset();
         self.buffer.clear();
+
+        // Write zeros ahead, but not beyond the segment's size.
         if self.end > self.filled {
-            let space = usize::try_from(self.segment_bytes.saturating_sub(self.end));
-            let zeros = &ZEROS[..space.unwrap_or(usize::MAX).min(ZEROS.len())];
+            let remaining = usize::try_from(self.segment_bytes.saturating_sub(self.end));
+            let zeros = &ZEROS[..remaining.unwrap_or(usize::MAX).min(ZEROS.len())];
             self.segment.file.write_at(zeros, self.end)?;
             self.filled = self.end + zeros.len() as u64;
         }
@@ -305,9 +324,10 @@ impl Writer {
 
     fn sync(&mut self) -> io::Result<()> {
         let began = Instant::now();
-        let synced = self.segment.file.sync_data();
+        let result = self.segment.file.sync_data();
         self.shared.count_sync(began.elapsed());
-        synced?;
+        result?;
+
         self.synced = self.end;
         self.record_end()
     }
@@ -322,6 +342,7 @@ impl Writer {
         if !mem::take(&mut self.may_free_segments) {
             return Ok(());
         }
+
         self.free_segments()?;
         if self.should_end_early() {
             self.roll()?;
@@ -330,21 +351,23 @@ impl Writer {
         Ok(())
     }
 
-    /// Whether a purge has reached the current segment. Its purged records can only be deleted once it has ended, and a small disk
-    /// can't wait until it is full.
+    /// Whether a purge has reached the current segment. The purged records can only be deleted once
+    /// the segment has ended, and on a small disk that can't wait until the segment is full.
     fn should_end_early(&self) -> bool {
-        let least_bytes = ZEROS.len() as u64;
+        let min_bytes = ZEROS.len() as u64;
         self.state.extent.purged.is_some()
-            && self.end > least_bytes
+            && self.end > min_bytes
             && self.shared.segment_count() == 1
-            && self.disk.space().is_some_and(|space| space.free_bytes > 2 * least_bytes)
+            && self.disk.space().is_some_and(|space| space.free_bytes > 2 * min_bytes)
     }
 
-    /// Records that the last fsync has succeeded. The mark itself becomes durable with the next fsync.
+    /// Records that the last fsync has succeeded. The mark itself becomes durable with the next
+    /// fsync.
     fn mark(&mut self) -> io::Result<()> {
         if self.synced <= self.marked {
             return Ok(());
         }
+
         let position = self.next_position();
         format::encode_mark(self.synced, position, &mut self.buffer);
         self.flush()?;
@@ -352,9 +375,9 @@ impl Writer {
         Ok(())
     }
 
-    /// Deletes the segments that are no longer needed. The purge that allows this is durable, and so
-    /// is the header of the remaining segment. They are deleted one by one, oldest first, so that a
-    /// crash leaves no gap.
+    /// Deletes the segments that are no longer needed. The purge that allows this is durable, and
+    /// so is the header of the remaining segment. They are deleted one by one, oldest first, so
+    /// that a crash leaves no gap.
     fn free_segments(&mut self) -> io::Result<()> {
         let (oldest, needed) = self.shared.oldest_segments();
         let current = self.segment.sequence;
@@ -376,9 +399,9 @@ impl Drop for PoisonOnPanic {
     fn drop(&mut self) {
         if std::thread::panicking() {
             let error = io::Error::other("the log's thread panicked");
-            let mut settled = WriteCompletions::default();
-            settled.add(self.0.poison(&error), Some(&error));
-            settled.call_back();
+            let mut completions = WriteCompletions::default();
+            completions.add(self.0.poison(&error), Some(&error));
+            completions.run_callbacks();
         }
     }
 }
