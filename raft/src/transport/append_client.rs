@@ -1,10 +1,11 @@
-//! The sending side of appends and heartbeats. One connection has many requests in flight, and the responses arrive
-//! in the same order.
+//! The sending side of appends and heartbeats. One connection has many requests in flight, and the
+//! responses arrive in the same order.
 //!
-//! openraft opens a stream for each batch and each heartbeat; the connection outlives them. Each request has a
-//! sequence number, which its response repeats. So a response to a request of an abandoned stream is never mistaken
-//! for a response to a later request. That matters because a heartbeat's response confirms the leader *at the time
-//! that heartbeat was sent*, and linearizable reads rely on it.
+//! openraft opens a stream for each batch and each heartbeat; the connection outlives them. Each
+//! request has a sequence number, which its response repeats. So a response to a request of an
+//! abandoned stream is never mistaken for a response to a later request. That matters because a
+//! heartbeat's response confirms the leader *at the time that heartbeat was sent*, and linearizable
+//! reads rely on it.
 
 use std::{
     collections::VecDeque,
@@ -32,8 +33,8 @@ use crate::{
 
 /// The most appends in flight. Further ones wait for a response.
 pub(crate) const WINDOW: u64 = 64;
-/// The most bytes in flight, exceeded by at most one append. They wait in the follower's log for its disk,
-/// and a follower whose log is too far behind considers its disk failed.
+/// The most bytes in flight, exceeded by at most one append. They wait in the follower's log for
+/// its disk, and a follower whose log is too far behind considers its disk failed.
 const WINDOW_BYTES: usize = 16 << 20;
 const _: () = assert!((WINDOW_BYTES + ENTRY_BYTES_MAX) as u64 * 4 < BACKLOG_BYTES_MAX);
 
@@ -46,7 +47,8 @@ pub(crate) enum AppendError {
     /// The connection broke. Requests in flight may have arrived.
     #[error(transparent)]
     Lost(#[from] FrameError),
-    /// The peer didn't respond for too long, and received no more bytes of the request that it has to answer next.
+    /// The peer didn't respond for too long, and received no more bytes of the oldest request in
+    /// flight.
     #[error("no answer in time")]
     Stalled,
     /// This replica is fenced, or is giving up its leadership.
@@ -59,30 +61,33 @@ pub(crate) struct AppendClient {
     dialer: Arc<Dialer>,
     target: Peer,
     channel: ConnectionPurpose,
-    /// How long a peer with a fast disk may take for a response, and how long this peer may.
-    stall_min: Duration,
-    stall: Duration,
-    /// A pending connection attempt. It outlives the call that started it, because a heartbeat's timeout may be too
-    /// short for it.
+    /// How long a peer with a fast disk may take for a response.
+    stall_timeout_min: Duration,
+    /// How long this peer may take for a response.
+    stall_timeout: Duration,
+    /// A pending connection attempt. It outlives the call that started it, because a heartbeat's
+    /// timeout may be too short for it.
     dialing: Option<BoxFuture<'static, Result<PeerConnection, DialError>>>,
     link: Option<PeerConnection>,
     /// Whether the last connection attempt failed. This is used to log the failure only once.
-    is_away: bool,
-    /// The sequence numbers of the last request that was queued, and of the last one that was answered.
+    is_unreachable: bool,
+    /// The sequence number of the last request that was queued.
     sent: u64,
+    /// The sequence number of the last request that got a response.
     acknowledged: u64,
     /// The size of each request in flight.
-    sizes: VecDeque<usize>,
-    /// The sequence number of the current stream's first request. Responses to earlier requests belong to an
-    /// abandoned stream.
-    first: u64,
-    /// The sequence number of one request in flight that has entries, and when it was queued. It measures the peer's disk.
-    timed: Option<(u64, Instant)>,
-    /// The last time that the peer responded, began to owe a response, or received bytes of the request that it has
-    /// to answer next. Later requests don't count, because the connection to a dead peer may still accept many of
-    /// them.
-    last_response_at: Instant,
-    /// Since when the request that the peer has to answer next is the oldest in flight.
+    in_flight_sizes: VecDeque<usize>,
+    /// The sequence number of the current stream's first request. Responses to earlier requests
+    /// belong to an abandoned stream.
+    stream_first: u64,
+    /// The sequence number of one request in flight that has entries, and when it was queued. It
+    /// measures the peer's disk.
+    timed_request: Option<(u64, Instant)>,
+    /// The last time that the peer responded, received bytes of the oldest request in flight, or
+    /// was sent a request while none was in flight. Bytes of later requests don't count, because
+    /// the connection to a dead peer may still accept many of them.
+    last_progress_at: Instant,
+    /// When the oldest request in flight became the oldest.
     oldest_since: Instant,
 }
 
@@ -97,30 +102,30 @@ impl AppendClient {
         dialer: Arc<Dialer>,
         target: Peer,
         channel: ConnectionPurpose,
-        stall: Duration,
+        stall_timeout: Duration,
     ) -> Self {
-        let last_response_at = Instant::now();
+        let now = Instant::now();
         Self {
             dialer,
             target,
             channel,
-            stall_min: stall,
-            stall,
+            stall_timeout_min: stall_timeout,
+            stall_timeout,
             dialing: None,
             link: None,
-            is_away: false,
+            is_unreachable: false,
             sent: 0,
             acknowledged: 0,
-            sizes: VecDeque::new(),
-            first: 1,
-            timed: None,
-            oldest_since: last_response_at,
-            last_response_at,
+            in_flight_sizes: VecDeque::new(),
+            stream_first: 1,
+            timed_request: None,
+            oldest_since: now,
+            last_progress_at: now,
         }
     }
 
-    /// Makes sure that there is a connection. If this is cancelled, the next call continues the same
-    /// attempt.
+    /// Makes sure that there is a connection. If this is cancelled, the next call continues the
+    /// same attempt.
     pub(crate) async fn connect(&mut self) -> Result<(), AppendError> {
         if !self.dialer.fence.may_send() {
             return Err(AppendError::Withheld);
@@ -131,41 +136,54 @@ impl AppendClient {
         if self.link.is_some() {
             return Ok(());
         }
-        let (dialer, target, channel) = (&self.dialer, &self.target, self.channel);
+
         let dialing = self.dialing.get_or_insert_with(|| {
-            let (dialer, target) = (dialer.clone(), target.clone());
+            let dialer = self.dialer.clone();
+            let target = self.target.clone();
+            let channel = self.channel;
             async move { dialer.dial(&target, channel).await }.boxed()
         });
-        let link = dialing.await;
+        let dialed = dialing.await;
         self.dialing = None;
-        self.log_reachability(link.as_ref().err());
-        self.link = Some(link?);
-        (self.sent, self.acknowledged, self.first, self.timed) = (0, 0, 1, None);
-        self.sizes.clear();
+        self.log_reachability(dialed.as_ref().err());
+        self.link = Some(dialed?);
+
+        // Sequence numbers start again on each connection.
+        self.sent = 0;
+        self.acknowledged = 0;
+        self.stream_first = 1;
+        self.timed_request = None;
+        self.in_flight_sizes.clear();
         Ok(())
     }
 
     /// Logs when the peer becomes unreachable and when it is back.
     fn log_reachability(&mut self, failure: Option<&DialError>) {
-        let was_away = std::mem::replace(&mut self.is_away, failure.is_some());
+        let was_unreachable = std::mem::replace(&mut self.is_unreachable, failure.is_some());
         if self.channel != ConnectionPurpose::Append {
             return;
         }
+
         let Peer { label, address, .. } = &self.target;
         match failure {
-            Some(reason) if !was_away => {
+            Some(reason) if !was_unreachable => {
                 // A restart takes a moment. If the absence lasts, `VoterLag` reports it.
                 tracing::info!(peer = label, address, %reason, "a peer is unreachable");
             }
-            None if was_away => tracing::info!(peer = label, address, "a peer is reachable again"),
+            None if was_unreachable => {
+                tracing::info!(peer = label, address, "a peer is reachable again")
+            }
             _ => {}
         }
     }
 
-    /// Adapts the stall limit to a disk that has taken at least this long. With a fixed limit, no response of a slow disk would
-    /// ever count.
-    fn allow_for(&mut self, took: Duration) {
-        self.stall = (4 * took).min(2 * HUNG_AFTER).max(self.stall / 2).max(self.stall_min);
+    /// Adapts the stall timeout to a disk that has taken at least `elapsed`. With a fixed timeout,
+    /// every append to a slow disk would time out.
+    fn adapt_stall_timeout(&mut self, elapsed: Duration) {
+        self.stall_timeout = (4 * elapsed)
+            .min(2 * HUNG_AFTER)
+            .max(self.stall_timeout / 2)
+            .max(self.stall_timeout_min);
     }
 
     fn in_flight(&self) -> u64 {
@@ -173,10 +191,11 @@ impl AppendClient {
     }
 
     fn is_stalled(&self) -> bool {
-        self.in_flight() > 0 && Instant::now() >= self.last_response_at + self.stall
+        self.in_flight() > 0 && Instant::now() >= self.last_progress_at + self.stall_timeout
     }
 
-    /// Sends the requests from `input` and returns the responses, until both have ended or one has failed.
+    /// Sends the requests from `input` and returns the responses, until both have ended or one has
+    /// failed.
     pub(crate) fn stream<S>(
         &mut self,
         input: S,
@@ -184,23 +203,23 @@ impl AppendClient {
     where
         S: Stream<Item = AppendRequest> + Send + Unpin + 'static,
     {
-        self.first = self.sent + 1;
+        self.stream_first = self.sent + 1;
         let state = Some((self, input.fuse()));
         stream::unfold(state, |state| async move {
-            let (lane, mut input) = state?;
-            match lane.step(&mut input).await {
+            let (client, mut input) = state?;
+            match client.step(&mut input).await {
                 Ok(None) => None,
-                Ok(Some(reply)) => {
-                    // After a conflict or a higher vote, the peer closes the connection, and the later
-                    // requests are pointless.
-                    let goes_on = reply.is_ok();
-                    if !goes_on {
-                        lane.link = None;
+                Ok(Some(response)) => {
+                    if response.is_err() {
+                        // After a conflict or a higher vote, the peer closes the connection, and
+                        // the later requests are pointless.
+                        client.link = None;
+                        return Some((Ok(response), None));
                     }
-                    Some((Ok(reply), goes_on.then_some((lane, input))))
+                    Some((Ok(response), Some((client, input))))
                 }
                 Err(error) => {
-                    lane.link = None;
+                    client.link = None;
                     Some((Err(error), None))
                 }
             }
@@ -216,10 +235,11 @@ impl AppendClient {
         self.connect().await?;
         let probe = AppendRequest { vote, prev_log_id: id, entries: vec![], leader_commit: None };
         let response = self.stream(stream::iter([probe])).boxed().next().await;
-        Ok(response.transpose()?.is_some_and(|log_id| log_id.is_ok()))
+        Ok(response.transpose()?.is_some_and(|result| result.is_ok()))
     }
 
-    /// Runs until there is a response for this stream. Returns `None` when all its requests are answered.
+    /// Runs until there is a response for this stream. Returns `None` when all its requests are
+    /// answered.
     async fn step<S>(
         &mut self,
         input: &mut stream::Fuse<S>,
@@ -229,19 +249,22 @@ impl AppendClient {
     {
         loop {
             let in_flight = self.in_flight();
-            let stalls_at = self.last_response_at + self.stall;
+            let stalls_at = self.last_progress_at + self.stall_timeout;
             let Some(link) = &mut self.link else { return Err(FrameError::Closed.into()) };
+
             let has_queued = link.writer.has_queued();
-            let behind_next = self.sizes.iter().skip(1).sum::<usize>();
-            let sends_next = link.writer.queued_bytes() > behind_next;
-            let may_take = in_flight < WINDOW
-                && self.sizes.iter().sum::<usize>() < WINDOW_BYTES
+            let bytes_after_oldest = self.in_flight_sizes.iter().skip(1).sum::<usize>();
+            let is_sending_oldest = link.writer.queued_bytes() > bytes_after_oldest;
+            let has_capacity = in_flight < WINDOW
+                && self.in_flight_sizes.iter().sum::<usize>() < WINDOW_BYTES
                 && link.writer.queued_bytes() < WRITE_BYTES;
-            let owes_this_stream = self.sent >= self.first && in_flight > 0;
-            let is_done = input.is_done();
-            if is_done && !owes_this_stream {
+
+            let expects_response = self.sent >= self.stream_first && in_flight > 0;
+            let is_input_done = input.is_done();
+            if is_input_done && !expects_response {
                 return Ok(None);
             }
+
             tokio::select! { biased;
                 frame = link.reader.next() => {
                     if frame.is_err() && in_flight == 0 && !has_queued {
@@ -250,52 +273,60 @@ impl AppendClient {
                         self.connect().await?;
                         continue;
                     }
+
                     let frame = frame?;
                     if frame.kind != FrameKind::AppendReply || frame.id != self.acknowledged + 1 {
                         return Err(FrameError::UnknownKind(frame.kind as u8).into());
                     }
+
                     self.acknowledged = frame.id;
-                    self.sizes.pop_front();
-                    self.last_response_at = Instant::now();
-                    self.oldest_since = self.last_response_at;
-                    if let Some((_, queued)) = self.timed.take_if(|(id, _)| *id == frame.id) {
-                        self.allow_for(queued.elapsed());
+                    self.in_flight_sizes.pop_front();
+                    self.last_progress_at = Instant::now();
+                    self.oldest_since = self.last_progress_at;
+                    let timed = self.timed_request.take_if(|(id, _)| *id == frame.id);
+                    if let Some((_, queued_at)) = timed {
+                        self.adapt_stall_timeout(queued_at.elapsed());
                     }
-                    if frame.id >= self.first {
+
+                    // Skip the responses to an abandoned stream.
+                    if frame.id >= self.stream_first {
                         let result: layout::AppendResult =
                             codec::decode(&frame.body).map_err(FrameError::from)?;
                         return Ok(Some(result.into()));
                     }
                 }
-                request = input.next(), if may_take && !is_done => {
+                request = input.next(), if has_capacity && !is_input_done => {
                     if let Some(request) = request {
-                        if self.timed.is_none() && !request.entries.is_empty() {
-                            self.timed = Some((self.sent + 1, Instant::now()));
+                        if self.timed_request.is_none() && !request.entries.is_empty() {
+                            self.timed_request = Some((self.sent + 1, Instant::now()));
                         }
-                        introduce(&self.dialer, link, &request, self.sent == 0)?;
-                        let queued = link.writer.queued_bytes();
+                        prepare_to_send(&self.dialer, link, &request, self.sent == 0)?;
+
+                        let bytes_before = link.writer.queued_bytes();
                         let request = layout::AppendRequest::from(&request);
                         link.writer.queue(FrameKind::Append, self.sent + 1, &request)?;
-                        self.sizes.push_back(link.writer.queued_bytes() - queued);
+                        self.in_flight_sizes.push_back(link.writer.queued_bytes() - bytes_before);
                         self.sent += 1;
+
                         if in_flight == 0 {
-                            self.last_response_at = Instant::now();
-                            self.oldest_since = self.last_response_at;
+                            self.last_progress_at = Instant::now();
+                            self.oldest_since = self.last_progress_at;
                         }
                     }
                 }
                 flushed = link.writer.flush_piece(), if has_queued => {
                     flushed?;
-                    if sends_next {
-                        self.last_response_at = Instant::now();
+                    if is_sending_oldest {
+                        self.last_progress_at = Instant::now();
                         // The first pieces prove nothing: they only fill the socket's buffer.
-                        let is_slow = self.last_response_at > self.oldest_since + self.stall_min;
+                        let slow_after = self.oldest_since + self.stall_timeout_min;
+                        let is_slow = self.last_progress_at > slow_after;
                         self.dialer.slow_sends.fetch_add(is_slow.into(), Ordering::Relaxed);
                     }
                 }
                 () = sleep_until(stalls_at), if in_flight > 0 => {
-                    if self.timed.is_some() {
-                        self.allow_for(self.stall);
+                    if self.timed_request.is_some() {
+                        self.adapt_stall_timeout(self.stall_timeout);
                     }
                     return Err(AppendError::Stalled);
                 }
@@ -304,8 +335,9 @@ impl AppendClient {
     }
 }
 
-/// Checks that a request may be sent. Before the first of a connection, it queues the terms of this leader's log.
-fn introduce(
+/// Checks that a request may be sent. Before a connection's first request, it queues the terms of
+/// this leader's log.
+fn prepare_to_send(
     dialer: &Dialer,
     link: &mut PeerConnection,
     request: &AppendRequest,
@@ -315,9 +347,11 @@ fn introduce(
     if !dialer.fence.may_send() {
         return Err(AppendError::Withheld);
     }
+
     if is_first && history.is_sent_at(dialer.identity.log_version.announced()) {
         let terms = history.terms_as_leader(request.vote.leader_id.term);
-        link.writer.queue(FrameKind::LogTerms, 0, &terms.ok_or(AppendError::Withheld)?)?;
+        let terms = terms.ok_or(AppendError::Withheld)?;
+        link.writer.queue(FrameKind::LogTerms, 0, &terms)?;
     }
     Ok(())
 }
@@ -366,10 +400,10 @@ mod tests {
             cluster_id: watch::Sender::new(0),
         };
         let dialer = Dialer::new(Arc::new(OsNet), Arc::new(identity), STALL);
-        let mut lane =
+        let mut client =
             AppendClient::new(Arc::new(dialer), Peer::default(), ConnectionPurpose::Append, STALL);
-        lane.link = Some(PeerConnection { reader, writer: FrameWriter::new(sink), responder });
-        (lane, theirs)
+        client.link = Some(PeerConnection { reader, writer: FrameWriter::new(sink), responder });
+        (client, theirs)
     }
 
     /// Returns an append with one entry of this size.
@@ -380,7 +414,8 @@ mod tests {
         AppendRequest { vote, prev_log_id: None, entries: vec![entry], leader_commit: None }
     }
 
-    /// Reads one frame in pieces, which takes twice as long as a client's stall limit, and answers it late.
+    /// Reads one frame in pieces, which takes twice as long as a client's stall limit, and answers
+    /// it late.
     async fn take_slowly(mut peer: DuplexStream) -> FrameWriter {
         let mut left = peer.read_u32_le().await.unwrap() as usize;
         let mut piece = vec![0; PIECE];
@@ -399,10 +434,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_large_append_arrives_over_a_link_that_takes_it_slowly() {
-        let (mut lane, peer) = connected();
+        let (mut client, peer) = connected();
         let began = Instant::now();
         let peer = tokio::spawn(take_slowly(peer));
-        let response = pin!(lane.stream(stream::iter([append(LARGE)]))).next().await;
+        let response = pin!(client.stream(stream::iter([append(LARGE)]))).next().await;
         assert!(matches!(response, Some(Ok(Ok(None)))), "{response:?} after {:?}", began.elapsed());
         assert!(began.elapsed() > 2 * STALL);
         peer.await.unwrap();
@@ -410,24 +445,24 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_link_that_takes_nothing_more_is_given_up_in_time() {
-        let (mut lane, _peer) = connected();
+        let (mut client, _peer) = connected();
         let began = Instant::now();
-        let response = pin!(lane.stream(stream::iter([append(LARGE)]))).next().await;
+        let response = pin!(client.stream(stream::iter([append(LARGE)]))).next().await;
         assert!(matches!(response, Some(Err(AppendError::Stalled))), "{response:?}");
         assert!(began.elapsed() <= STALL + Duration::from_millis(1), "{:?}", began.elapsed());
     }
 
-    // Situation: the peer is dead, but the kernel still accepts data for it. Claim: that doesn't count as a
-    // sign of life.
+    // Situation: the peer is dead, but the kernel still accepts data for it. Claim: that doesn't
+    // count as a sign of life.
     #[tokio::test(start_paused = true)]
     async fn a_dead_peer_is_given_up_in_time_though_small_appends_keep_being_taken() {
-        let (mut lane, _peer) = connected();
+        let (mut client, _peer) = connected();
         let began = Instant::now();
         let appends = stream::repeat(()).then(|()| async {
             sleep(STALL / 20).await;
             append(1)
         });
-        let response = pin!(lane.stream(appends.boxed())).next().await;
+        let response = pin!(client.stream(appends.boxed())).next().await;
         assert!(matches!(response, Some(Err(AppendError::Stalled))), "{response:?}");
         let most = STALL + STALL / 20 + Duration::from_millis(2);
         assert!(began.elapsed() <= most, "{:?}", began.elapsed());

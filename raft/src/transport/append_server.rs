@@ -1,9 +1,10 @@
-//! The receiving side of appends and heartbeats. It passes them to Raft as one pipelined stream. It responds to them
-//! in order, each with its request's sequence number.
+//! The receiving side of appends and heartbeats. It passes them to Raft as one pipelined stream. It
+//! responds to them in order, each with its request's sequence number.
 //!
-//! A leader that gets no response dials again, while its earlier requests still wait for the disk. So for each peer
-//! and purpose only the newest connection stays open ([`ConnectionSlots`]). It is read only after Raft has answered all
-//! requests of the older ones. This limits the memory for one peer to one window, even if it dials many times.
+//! A leader that gets no response dials again, while its earlier requests still wait for the disk.
+//! So for each peer and purpose only the newest connection stays open ([`ConnectionSlots`]). It is
+//! read only after Raft has answered all requests of the older ones. This limits the memory for one
+//! peer to one window, even if it dials many times.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -68,6 +69,7 @@ impl ConnectionSlots {
         let mut slots = self.slots.lock().expect("no holder of this lock panics");
         // Remove unused slots, because peers may connect with any number of ids.
         slots.retain(|_, slot| !slot.newest.is_closed() || Arc::strong_count(&slot.lock) > 1);
+
         let older = slots.remove(&(from, channel));
         let lock = older.map(|slot| slot.lock).unwrap_or_default();
         slots.insert((from, channel), ConnectionSlot { newest, lock: lock.clone() });
@@ -79,7 +81,8 @@ impl ConnectionSlots {
 /// After a rejection, the sender starts again on a new connection, so that its requests in flight
 /// aren't misinterpreted. Returns when Raft has answered all requests that it received.
 ///
-/// Raft only gets a request if `admits` agrees. That gets the request's term, and the terms of the leader's log if they came before it.
+/// Raft only gets a request if `admits` agrees. `admits` is called with the request's term, and
+/// with the terms of the leader's log if a `LogTerms` frame preceded the request.
 pub(crate) async fn serve<F, R>(
     reader: FrameReader,
     writer: FrameWriter,
@@ -92,24 +95,29 @@ where
     R: Stream<Item = Option<AppendResult>> + Send,
 {
     let SlotTicket { mut superseded, lock } = ticket;
-    let _turn = tokio::select! { biased;
+
+    // Wait until Raft has responded to all requests of the older connections.
+    let _slot_guard = tokio::select! { biased;
         _ = &mut superseded => return Err(FrameError::Closed),
-        held = lock.lock_owned() => held,
+        guard = lock.lock_owned() => guard,
     };
+
     let capacity = usize::try_from(WINDOW).expect("the window is small");
-    let (requests, mut taken) = mpsc::channel(capacity);
-    let mut results =
-        pin!(append(stream::poll_fn(move |context| taken.poll_recv(context)).boxed()).fuse());
+    let (request_sender, mut request_receiver) = mpsc::channel(capacity);
+    let requests = stream::poll_fn(move |context| request_receiver.poll_recv(context)).boxed();
+    let mut results = pin!(append(requests).fuse());
     let ended = tokio::select! { biased;
         _ = &mut superseded => Err(FrameError::Closed),
-        ended = exchange(reader, writer, admits, requests, results.as_mut()) => ended,
+        ended = exchange(reader, writer, admits, request_sender, results.as_mut()) => ended,
     };
-    // The next connection's turn starts once Raft has no request of this one in memory.
+
+    // Keep the slot locked until Raft has no request of this connection in memory.
     while results.next().await.is_some() {}
     ended
 }
 
-/// Reads requests and writes their responses. The connection closes when this returns or is dropped.
+/// Reads requests and writes their responses. The connection closes when this returns or is
+/// dropped.
 async fn exchange<R>(
     mut reader: FrameReader,
     mut writer: FrameWriter,
@@ -121,17 +129,19 @@ where
     R: Stream<Item = Option<AppendResult>> + Send,
 {
     let capacity = requests.max_capacity();
-    let mut unanswered = VecDeque::with_capacity(capacity);
+    let mut pending_ids = VecDeque::with_capacity(capacity);
     let mut terms = None;
+
     loop {
         let has_queued = writer.has_queued();
         let is_full = writer.queued_bytes() >= WRITE_BYTES;
         tokio::select! { biased;
             flushed = writer.flush(), if has_queued => flushed?,
-            result = results.next(), if !unanswered.is_empty() => {
-                let (Some(id), Some(Some(result))) = (unanswered.pop_front(), result) else {
+            result = results.next(), if !pending_ids.is_empty() => {
+                let (Some(id), Some(Some(result))) = (pending_ids.pop_front(), result) else {
                     return Ok(());
                 };
+
                 let is_refused = result.is_err();
                 writer.queue(FrameKind::AppendReply, id, &layout::AppendResult::from(result))?;
                 if is_refused {
@@ -139,7 +149,7 @@ where
                     return Ok(());
                 }
             }
-            frame = reader.next(), if unanswered.len() < capacity && !is_full => {
+            frame = reader.next(), if pending_ids.len() < capacity && !is_full => {
                 let Frame { kind, id, body } = frame?;
                 if kind == FrameKind::LogTerms {
                     terms = Some(codec::decode(&body)?);
@@ -148,7 +158,8 @@ where
                 if kind != FrameKind::Append {
                     return Err(FrameError::UnknownKind(kind as u8));
                 }
-                unanswered.push_back(id);
+
+                pending_ids.push_back(id);
                 let request = AppendRequest::try_from(layout::AppendRequest::decode(&body)?)?;
                 if !admits(request.vote.leader_id.term, terms.take()) {
                     sleep(REFUSAL_PAUSE).await;
