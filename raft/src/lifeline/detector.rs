@@ -329,7 +329,7 @@ mod tests {
         assert_eq!(detector.suspicion_reason(LEADER, TERM), None);
         detector.on_external_suspicion(LEADER);
         tick(&mut detector, 2);
-        assert_eq!(detector.suspicion_reason(LEADER, TERM), SILENT, "a witness doubts it");
+        assert_eq!(detector.suspicion_reason(LEADER, TERM), SILENT, "externally suspected");
         append_from(LEADER, &appends);
         assert_eq!(detector.suspicion_reason(LEADER, TERM), None);
     }

@@ -171,7 +171,7 @@ impl AppendClient {
                 tracing::info!(peer = label, address, %reason, "a peer is unreachable");
             }
             None if was_unreachable => {
-                tracing::info!(peer = label, address, "a peer is reachable again")
+                tracing::info!(peer = label, address, "a peer is reachable again");
             }
             _ => {}
         }
