@@ -14,21 +14,22 @@ use crate::http::{
 };
 
 pub(super) async fn claim(call: Call) -> Result<Reply, Failure> {
-    let got = claimed(call, ClaimKind::One).await?;
-    let work = got.work.into_iter().next();
-    let body = ClaimResponse { status: status(work.is_some()), work, rev: got.rev };
-    Ok(got.delivery.attach_to(Reply::ok(&body).at(got.rev)))
+    let claimed = claim_jobs(call, ClaimKind::One).await?;
+    let work = claimed.work.into_iter().next();
+    let body = ClaimResponse { status: status(work.is_some()), work, rev: claimed.rev };
+    Ok(claimed.delivery.attach_to(Reply::ok(&body).at(claimed.rev)))
 }
 
 pub(super) async fn claim_batch(call: Call) -> Result<Reply, Failure> {
-    let got = claimed(call, ClaimKind::Batch).await?;
-    let (count, items) = (got.work.len(), got.work);
-    let body = ClaimBatchResponse { status: status(count > 0), count, items, rev: got.rev };
-    Ok(got.delivery.attach_to(Reply::ok(&body).at(got.rev)))
+    let claimed = claim_jobs(call, ClaimKind::Batch).await?;
+    let count = claimed.work.len();
+    let items = claimed.work;
+    let body = ClaimBatchResponse { status: status(count > 0), count, items, rev: claimed.rev };
+    Ok(claimed.delivery.attach_to(Reply::ok(&body).at(claimed.rev)))
 }
 
-fn status(is_something: bool) -> Done {
-    if is_something { Done::Claimed } else { Done::NoWorkAvailable }
+fn status(has_jobs: bool) -> Done {
+    if has_jobs { Done::Claimed } else { Done::NoWorkAvailable }
 }
 
 struct ClaimedJobs {
@@ -50,46 +51,57 @@ impl JobDeliveryGuard {
     }
 }
 
-async fn claimed(mut call: Call, kind: ClaimKind) -> Result<ClaimedJobs, Failure> {
+async fn claim_jobs(mut call: Call, kind: ClaimKind) -> Result<ClaimedJobs, Failure> {
     let mut request = ClaimRequest::parse(kind, &call.take_body(), call.query.as_deref())?;
     request.node_id = call.worker(request.node_id);
     let wait = Duration::from_millis(request.wait_ms.unwrap_or(0));
     if !wait.is_zero() {
         call.activity.pass_end();
     }
-    let named = request.request_id.clone().or_else(|| call.idempotency_key.clone());
-    let is_ours = named.is_none();
-    let request_id = named.unwrap_or_else(|| call.fresh_request_id());
+
+    let client_request_id = request.request_id.clone().or_else(|| call.idempotency_key.clone());
+    let client_may_retry = client_request_id.is_some();
+    let request_id = client_request_id.unwrap_or_else(|| call.fresh_request_id());
     let wants_dependencies = request.dependencies;
     let claim = command::claim(request, kind, request_id);
+
     call.require_log_version(Version::OLDEST_SERVED).await?;
-    // Granted jobs are always sent, however much memory the response takes. So the memory limit is checked before the
-    // claim.
+    // Granted jobs are always sent, however much memory the response takes. So the memory limit is
+    // checked before the claim.
     call.activity.check_capacity(call.caller.id())?;
     call.claims_within(&claim.with.claim.queues)?;
+
     let handle = call.server.handle.for_caller(call.caller.id());
-    let outcome = if is_ours {
-        handle.claim(claim, wait, call.hold).await?
-    } else {
+    let outcome = if client_may_retry {
         handle.claim_named(claim, wait, call.hold).await?
+    } else {
+        handle.claim(claim, wait, call.hold).await?
     };
     let (claimed, rev) = accepted(outcome, SingleOrBatch::Alone, present::claimed)?;
-    // From here on no granted job gets lost: clients that named the request repeat it, and for all others the jobs are
-    // released.
-    let grants = is_ours.then(|| UndeliveredJobs::new(handle.clone(), leases_of(&claimed)));
-    let mut known = None;
+
+    // From here on, no granted job gets lost. A client that chose the request id retries with it.
+    // For any other client, the guard releases the jobs.
+    let grants = if client_may_retry {
+        None
+    } else {
+        Some(UndeliveredJobs::new(handle.clone(), leases_of(&claimed)))
+    };
+    let mut job_dependencies = None;
     if wants_dependencies {
-        known = Some(Box::pin(dependencies::dependencies_of_claimed(&call, &claimed)).await?);
+        job_dependencies =
+            Some(Box::pin(dependencies::dependencies_of_claimed(&call, &claimed)).await?);
     }
+
     let delivery = grants.map(|grants| (call.activity, grants));
     let mut work: Vec<Work> = claimed.into_iter().map(present::work).collect();
-    if let Some(known) = known {
-        dependencies::attach(&mut work, known);
+    if let Some(job_dependencies) = job_dependencies {
+        dependencies::attach(&mut work, job_dependencies);
     }
     Ok(ClaimedJobs { work, rev, delivery: JobDeliveryGuard(delivery) })
 }
 
-/// The next jobs of a worker that has ended others. They are released if the response can't be written.
+/// The next jobs of a worker that has ended others. They are released if the response can't be
+/// written.
 #[derive(Default)]
 pub(super) struct NextJobs {
     pub(super) work: Vec<Work>,
@@ -105,8 +117,8 @@ impl NextJobs {
     }
 }
 
-/// Ends jobs, and claims the worker's next jobs. A claim that can't be made now gets no jobs: the end of a job is never
-/// refused because of it.
+/// Ends jobs, and claims the worker's next jobs. A claim that can't be made now gets no jobs: the
+/// end of a job is never refused because of it.
 pub(super) async fn end_and_claim(
     call: &Call,
     ends: Vec<Command>,
@@ -115,36 +127,45 @@ pub(super) async fn end_and_claim(
 ) -> Result<(Vec<Outcome>, NextJobs), Failure> {
     let handle = &call.server.handle;
     next.node_id = call.worker(next.node_id);
-    let is_named = next.request_id.is_some();
+    let client_may_retry = next.request_id.is_some();
     let request_id = next.request_id.clone().unwrap_or_else(|| call.fresh_request_id());
     let wants_dependencies = next.dependencies;
     let claim = command::claim(next, kind, request_id);
     call.claims_within(&claim.with.claim.queues)?;
+
     let can_claim = !call.server.rate_limits.is_used_up(&call.caller);
     if ends.is_empty() || !can_claim || call.activity.check_capacity(call.caller.id()).is_err() {
         return Ok((Box::pin(call.submit(ends)).await?, NextJobs::default()));
     }
+
     call.require_log_version(Version::OLDEST_SERVED).await?;
     let ends = call.restrict(ends)?;
-    let ended = handle.end_and_claim(ends, claim, call.hold, is_named).await;
+    let ended = handle.end_and_claim(ends, claim, call.hold, client_may_retry).await;
     let (outcomes, claimed, rev) = ended.map_err(|error| refusal(handle, error))?;
     if claimed.is_empty() {
         call.server.turns.record_idle_worker();
     }
-    let grants = (!is_named).then(|| UndeliveredJobs::new(handle.clone(), leases_of(&claimed)));
-    let known = if wants_dependencies && !claimed.is_empty() {
+
+    // As in `claim_jobs`, the guard releases the jobs unless the client can retry the claim.
+    let grants = if client_may_retry {
+        None
+    } else {
+        Some(UndeliveredJobs::new(handle.clone(), leases_of(&claimed)))
+    };
+    let job_dependencies = if wants_dependencies && !claimed.is_empty() {
         Box::pin(dependencies::dependencies_of_claimed(call, &claimed)).await
     } else {
         Ok(BTreeMap::new())
     };
     let delivery = JobDeliveryGuard(grants.map(|grants| (Arc::clone(&call.activity), grants)));
-    let Ok(known) = known else {
+    let Ok(job_dependencies) = job_dependencies else {
         // The jobs are ended, so the call must not fail. The worker claims again.
         return Ok((outcomes, NextJobs::default()));
     };
+
     let mut work: Vec<Work> = claimed.into_iter().map(present::work).collect();
     if wants_dependencies {
-        dependencies::attach(&mut work, known);
+        dependencies::attach(&mut work, job_dependencies);
     }
     Ok((outcomes, NextJobs { work, rev, delivery }))
 }

@@ -21,8 +21,10 @@ pub(super) async fn add(mut call: Call) -> Result<Reply, Failure> {
     let request = AddRequest::parse(&call.body_alone()?)?;
     let hint = JobHint::from_job(&request);
     let job = call.new_job(request, 0, call.idempotency_key.as_ref())?;
+
     let outcome = call.submit_one(command::add([job])).await?;
     let (added, rev) = accepted(outcome, SingleOrBatch::Alone, present::added_one)?;
+
     let mut item = present::added_item(added.clone());
     call.attach_hints(vec![(hint, &mut item)], rev).await;
     let body = AddResponse { hint: item.hint, ..present::add_response(added, rev) };
@@ -44,12 +46,14 @@ pub(super) async fn add_batch(mut call: Call) -> Result<Reply, Failure> {
             if error.details.contains_key("index") { error } else { error.at("items", index) }
         })
     });
+
     let (mut items, rev) = if batch.atomic && jobs.len() > 0 {
         let jobs = jobs.collect::<Result<_, _>>()?;
         add_all_or_none(&call, jobs).await?
     } else {
         add_each(&call, jobs.collect()).await?
     };
+
     let added = hints.into_iter().zip(&mut items).filter_map(|(hint, item)| match item {
         Item::Done(added) => Some((hint, added)),
         Item::Refused(_) => None,
@@ -88,6 +92,7 @@ async fn add_each(
 
     let outcomes = call.submit(commands).await?;
     let rev = call.rev_after(&outcomes).await?;
+
     let mut outcomes = outcomes.into_iter();
     let items = refusals.into_iter().enumerate().map(|(index, refusal)| match refusal {
         Some(error) => Item::Refused(error),

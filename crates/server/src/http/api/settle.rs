@@ -34,22 +34,24 @@ pub(super) async fn heartbeat(mut call: Call) -> Result<Reply, Failure> {
     let mut request = HeartbeatRequest::parse(&call.body_alone()?)?;
     request.node_id = request.node_id.map(|name| call.worker(name));
     let wait = request.wait_ms.map(Duration::from_millis);
-    let waiting = request.node_id.clone().filter(|_| wait.is_some_and(|wait| !wait.is_zero()));
+    let is_long_poll = wait.is_some_and(|wait| !wait.is_zero());
+    let waiting_worker = if is_long_poll { request.node_id.clone() } else { None };
     let heartbeat = command::heartbeat(request);
-    let Some(worker) = waiting else {
+
+    let Some(worker) = waiting_worker else {
         let mut body = submit_heartbeat(&call, heartbeat).await?;
         body.lost = wait.map(|_| Vec::new());
         return Ok(Reply::ok(&body).at(body.rev));
     };
+
     let _slot = call.server.wait_limits.heartbeats.take(&call.caller)?;
     // The watch starts before the leases are extended, so that no lost job is missed in between.
     let ended_by = call.activity.mark_vital();
     let watch = call.server.handle.watch_leases(&worker, ended_by)?;
-    let answered =
-        submit_heartbeat_and_wait(&call, heartbeat, &watch, wait.unwrap_or_default()).await;
+    let reply = submit_heartbeat_and_wait(&call, heartbeat, &watch, wait.unwrap_or_default()).await;
     // The request got a response, even if it is an error, so the worker doesn't count as gone.
     watch.end();
-    answered
+    reply
 }
 
 async fn submit_heartbeat_and_wait(
@@ -59,13 +61,15 @@ async fn submit_heartbeat_and_wait(
     wait: Duration,
 ) -> Result<Reply, Failure> {
     let mut body = submit_heartbeat(call, heartbeat).await?;
+
     let are_extended = body.items.iter().all(|item| item.status == HeartbeatStatus::Extended);
-    let news = if are_extended { watch.next_update(wait).await } else { watch.seen() };
-    body.lost = Some(news.lost.into_iter().map(present::heartbeat_result).collect());
+    let update = if are_extended { watch.next_update(wait).await } else { watch.seen() };
+    body.lost = Some(update.lost.into_iter().map(present::heartbeat_result).collect());
     // This replica may be behind the leader, which has already extended the leases. Then the
     // leader's response is newer.
-    if news.rev >= body.rev {
-        (body.drain, body.rev) = (news.drain, news.rev);
+    if update.rev >= body.rev {
+        body.drain = update.drain;
+        body.rev = update.rev;
     }
     Ok(Reply::ok(&body).at(body.rev))
 }
@@ -73,23 +77,25 @@ async fn submit_heartbeat_and_wait(
 async fn submit_heartbeat(call: &Call, heartbeat: Heartbeat) -> Result<HeartbeatResponse, Failure> {
     let outcome = call.submit_one(Command::Heartbeat(heartbeat)).await?;
     let rev = outcome.rev;
-    let read = |response| present::heartbeat(response, rev);
-    accepted(outcome, SingleOrBatch::Batch("items"), read).map(|(body, _)| body)
+    let to_body = |response| present::heartbeat(response, rev);
+    accepted(outcome, SingleOrBatch::Batch("items"), to_body).map(|(body, _)| body)
 }
 
 pub(super) async fn complete(mut call: Call) -> Result<Reply, Failure> {
     let AndClaim { request: complete, next } =
         AndClaim::<CompleteRequest>::parse(&call.body_alone()?)?;
     call.server.rate_limits.wait_to_add(&call.caller, complete.then.iter().collect()).await?;
+
     let work_id = complete.work_id.clone();
     let hints = complete.then.iter().map(JobHint::from_job).collect();
-    // With room for the claim.
+    // The second element is for the claim in `next`.
     let mut commands = Vec::with_capacity(2);
     commands.push(call.complete(complete));
     end(&call, work_id, commands, next, hints).await
 }
 
-/// Ends a job with the last of `commands`, and claims the worker's next job if the request has `next`.
+/// Ends a job with the last of `commands`, and claims the worker's next job if the request has
+/// `next`.
 async fn end(
     call: &Call,
     work_id: JobId,
@@ -97,11 +103,12 @@ async fn end(
     next: Option<Box<ClaimRequest>>,
     hints: Vec<JobHint>,
 ) -> Result<Reply, Failure> {
-    let failed = if let Some(Command::Fail(fail)) = commands.last() {
+    let failed_lease = if let Some(Command::Fail(fail)) = commands.last() {
         Some(fail.lease.clone())
     } else {
         None
     };
+
     let (mut outcomes, next) = match next {
         None => (call.submit(commands).await?, None),
         Some(next) => {
@@ -110,13 +117,17 @@ async fn end(
             (outcomes, Some(next))
         }
     };
+
     let mut response = present::settled(work_id, outcomes.pop().expect("one outcome a command"))?;
     call.attach_hints(hints.into_iter().zip(&mut response.then).collect(), response.rev).await;
-    if let Some(attempt) = failed.filter(|_| response.status == Done::Retrying) {
-        let gave_up = |state: &State| state.was_last_attempt_in_queue(&attempt);
+    if let Some(lease) = failed_lease
+        && response.status == Done::Retrying
+    {
+        let was_last_attempt = |state: &State| state.was_last_attempt_in_queue(&lease);
         response.last_attempt =
-            call.read_after_write(&mut Some(response.rev), gave_up).await == Some(true);
+            call.read_after_write(&mut Some(response.rev), was_last_attempt).await == Some(true);
     }
+
     let Some(mut next) = next else { return Ok(Reply::ok(&response).at(response.rev)) };
     let rev = response.rev.max(next.rev);
     let body = AndNext { answer: response, next: next.work.pop() };
@@ -149,17 +160,21 @@ pub(super) async fn complete_batch(mut call: Call) -> Result<Reply, Failure> {
     let (outcomes, next) = match next {
         None => (call.submit(commands).await?, None),
         Some(next) => {
-            let ended = claims::end_and_claim(&call, commands, *next, ClaimKind::Batch).await?;
-            (ended.0, Some(ended.1))
+            let (outcomes, next) =
+                claims::end_and_claim(&call, commands, *next, ClaimKind::Batch).await?;
+            (outcomes, Some(next))
         }
     };
     let rev = call.rev_after(&outcomes).await?;
+
+    // Items that were refused before the proposal keep their positions in the response.
     let mut outcomes = outcomes.into_iter();
     let items = items.into_iter().enumerate().map(|(index, item)| match item {
         Err(error) => Item::Refused(error),
         Ok(work_id) => completed(work_id, outcomes.next().expect("one outcome a command"), index),
     });
     let mut response = CompleteBatchResponse { items: items.collect(), rev };
+
     let mut added = Vec::new();
     for (hints, item) in hints.into_iter().zip(&mut response.items) {
         if let Item::Done(done) = item {
@@ -167,6 +182,7 @@ pub(super) async fn complete_batch(mut call: Call) -> Result<Reply, Failure> {
         }
     }
     call.attach_hints(added, rev).await;
+
     let Some(mut next) = next else { return Ok(Reply::ok(&response).at(rev)) };
     let rev = rev.max(next.rev);
     let body = AndNext { answer: response, next: mem::take(&mut next.work) };
@@ -186,21 +202,24 @@ pub(super) async fn fail(mut call: Call) -> Result<Reply, Failure> {
     let interrupted = fail.interrupted;
     let work_id = fail.work_id.clone();
     let lease = LeaseRef { job: work_id.clone(), token: fail.token };
+
     let mut commands = pauses(&call, &lease, fail.pause_share_ms, fail.pause_queue_ms);
-    if let Some(min_ms) =
-        fail.min_backoff_ms.filter(|_| fail.retry_in_ms.is_none() && fail.retry != Some(false))
+    if let Some(min_ms) = fail.min_backoff_ms
+        && fail.retry_in_ms.is_none()
+        && fail.retry != Some(false)
     {
         let backoff = |state: &State| state.backoff_at_least(&work_id, min_ms);
         fail.retry_in_ms =
             call.server.handle.read(Consistency::Linearizable, call.hold, backoff).await?.value;
     }
+
     let mut fail = command::fail(fail);
     if interrupted && fail.retry == Retry::Backoff {
         fail.retry = Retry::Interrupted;
     }
-    let mark = (!forget.is_empty())
-        .then(|| Command::MarkAttempt(fail.lease.clone(), AttemptMark::Forget(forget)));
-    commands.extend(mark);
+    if !forget.is_empty() {
+        commands.push(Command::MarkAttempt(fail.lease.clone(), AttemptMark::Forget(forget)));
+    }
     commands.push(Command::Fail(fail));
     end(&call, work_id, commands, next, Vec::new()).await
 }
@@ -214,14 +233,19 @@ pub(super) async fn release(mut call: Call) -> Result<Reply, Failure> {
     end(&call, work_id, commands, None, Vec::new()).await
 }
 
-/// The commands for the pauses that a worker asks for. A cluster that can't pause a queue yet still takes the worker's report.
+/// The commands for the pauses that a worker asks for. A cluster that can't pause a queue yet still
+/// accepts the failure or release.
 fn pauses(
     call: &Call,
     lease: &LeaseRef,
     share_ms: Option<u64>,
     queue_ms: Option<u64>,
 ) -> Vec<Command> {
-    let queue_ms = queue_ms.filter(|_| call.server.handle.has_log_version(Version::TENTH));
-    let share = command::pause_share(lease, share_ms);
-    share.into_iter().chain(command::pause_queue(lease, queue_ms)).collect()
+    let queue_ms = if queue_ms.is_some() && call.server.handle.has_log_version(Version::TENTH) {
+        queue_ms
+    } else {
+        None
+    };
+    let share_pause = command::pause_share(lease, share_ms);
+    share_pause.into_iter().chain(command::pause_queue(lease, queue_ms)).collect()
 }

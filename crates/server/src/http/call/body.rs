@@ -28,14 +28,17 @@ use crate::{
     node::CallerId,
 };
 
-/// A body of this size needs no budget, so heartbeats and completions always get through. A request's head may be as large.
+/// A body of this size needs no budget, so heartbeats and completions always get through. A
+/// request's head may be as large.
 const SMALL_BYTES_MAX: usize = 16 << 10;
-/// The largest body that is discarded to keep its connection, and how long that may take. It costs less than a TLS handshake.
+/// The largest body that is discarded to keep its connection, and how long that may take. It costs
+/// less than a TLS handshake.
 const DISCARD_BYTES_MAX: usize = 320 << 10;
 const DISCARD_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// The body of a request. Over HTTP/2, the rest of a body that nobody reads is discarded as it arrives. Otherwise its stream would
-/// be reset, its further frames would count as errors, and some refused calls would end all calls of the connection.
+/// The body of a request. Over HTTP/2, the rest of a body that nobody reads is discarded as it
+/// arrives. Otherwise its stream would be reset, its further frames would count as errors, and some
+/// refused calls would end all calls of the connection.
 #[derive(Debug)]
 pub(crate) struct RequestBody {
     /// `None` once it was read ahead, and while this is dropped.
@@ -50,7 +53,8 @@ pub(crate) struct RequestBody {
 
 impl RequestBody {
     pub(crate) fn new(incoming: Incoming, version: Version, limits: &Limits) -> Self {
-        let discard_for = (version == Version::HTTP_2).then_some(limits.body_idle_timeout);
+        let discard_for =
+            if version == Version::HTTP_2 { Some(limits.body_idle_timeout) } else { None };
         let declared = incoming.size_hint().exact();
         Self { incoming: Some(incoming), discard_for, ahead: None, declared }
     }
@@ -70,22 +74,24 @@ impl RequestBody {
         Ok(body)
     }
 
-    /// Leaves a body that is at its end.
+    /// Moves the body out, and leaves an empty body in its place.
     fn take(&mut self) -> Self {
         Self { incoming: self.incoming.take(), ahead: self.ahead.take(), ..*self }
     }
 
-    /// Discards the body of a refused request if that is cheap. Returns whether it has reached the body's end.
+    /// Discards the body of a refused request if that is cheap. Returns whether it has reached the
+    /// body's end.
     pub(crate) async fn discard(request: &mut Request<Self>) -> bool {
-        let is_asking = request.headers().contains_key(EXPECT);
+        let expects_continue = request.headers().contains_key(EXPECT);
         let Some(body) =
             request.body_mut().incoming.as_mut().filter(|incoming| !incoming.is_end_stream())
         else {
             return true;
         };
-        if is_asking || body.size_hint().lower() > DISCARD_BYTES_MAX as u64 {
+        if expects_continue || body.size_hint().lower() > DISCARD_BYTES_MAX as u64 {
             return false;
         }
+
         let rest = Limited::new(body, DISCARD_BYTES_MAX)
             .map_frame(|frame| frame.map_data(|_| Bytes::new()));
         matches!(timeout(DISCARD_TIMEOUT, rest.collect()).await, Ok(Ok(_)))
@@ -122,34 +128,40 @@ impl Drop for RequestBody {
     }
 }
 
-/// Reads a whole body within the limits of size and time, and decompresses it within the same limit of size. After
-/// an error the rest of the body may still arrive, so the response closes the connection.
+/// Reads a whole body within the limits of size and time, and decompresses it within the same limit
+/// of size. After an error the rest of the body may still arrive, so the response closes the
+/// connection.
 pub(crate) async fn read(
     encoding: Option<ContentEncoding>,
     body: &mut RequestBody,
     ServerState { limits, budget, .. }: &ServerState,
     caller: CallerId,
 ) -> Result<Bytes, Failure> {
-    let mut part = budget.permit(caller);
-    let body = read_chunks(body.take(), limits, budget, &mut part)
+    let mut permit = budget.permit(caller);
+    let body = read_chunks(body.take(), limits, budget, &mut permit)
         .await
         .map_err(|failure| Failure { closes_connection: true, ..failure })?;
+
+    let Some(encoding) = encoding else { return Ok(body) };
     // An empty body isn't compressed, even if the headers name an encoding (as with `curl -d ''`).
-    let Some(encoding) = encoding.filter(|_| !body.is_empty()) else { return Ok(body) };
+    if body.is_empty() {
+        return Ok(body);
+    }
+
     let bytes_max = limits.body_bytes_max;
-    let mut total = body.len();
-    let take = |bytes| {
-        total += bytes;
-        if total <= SMALL_BYTES_MAX { Ok(()) } else { part.keep(total) }
+    let mut total_bytes = body.len();
+    let reserve = |bytes| {
+        total_bytes += bytes;
+        if total_bytes <= SMALL_BYTES_MAX { Ok(()) } else { permit.keep(total_bytes) }
     };
-    Ok(Box::pin(encoding.unpack(&body, bytes_max, take, || too_large(bytes_max))).await?)
+    Ok(Box::pin(encoding.unpack(&body, bytes_max, reserve, || too_large(bytes_max))).await?)
 }
 
 /// Makes a body count towards the memory for all bodies until its last slice is dropped.
-pub(super) fn counted(body: Bytes, mut part: BudgetPermit) -> Result<Bytes, ApiError> {
+pub(super) fn counted(body: Bytes, mut permit: BudgetPermit) -> Result<Bytes, ApiError> {
     struct BudgetedBody {
         body: Bytes,
-        _part: BudgetPermit,
+        _permit: BudgetPermit,
     }
 
     impl AsRef<[u8]> for BudgetedBody {
@@ -161,15 +173,15 @@ pub(super) fn counted(body: Bytes, mut part: BudgetPermit) -> Result<Bytes, ApiE
     if body.len() <= SMALL_BYTES_MAX {
         return Ok(body);
     }
-    part.keep(body.len())?;
-    Ok(Bytes::from_owner(BudgetedBody { body, _part: part }))
+    permit.keep(body.len())?;
+    Ok(Bytes::from_owner(BudgetedBody { body, _permit: permit }))
 }
 
 async fn read_chunks(
     mut body: RequestBody,
     limits: &Limits,
     budget: &BodyMemoryBudget,
-    part: &mut BudgetPermit,
+    permit: &mut BudgetPermit,
 ) -> Result<Bytes, Failure> {
     if let Some(whole) = body.ahead.take() {
         return Ok(whole);
@@ -180,58 +192,63 @@ async fn read_chunks(
         return Err(too_large(bytes_max).into());
     }
 
-    let mut read = Vec::<u8>::new();
+    let mut buffer = Vec::<u8>::new();
     // Most bodies arrive with their heads, and need neither the clock nor a timer.
     let mut first_wait = None;
     let mut time_max = Duration::MAX;
     loop {
-        let too_late = async {
+        let timed_out = async {
             let elapsed = first_wait.get_or_insert_with(Instant::now).elapsed();
-            let time_left = time_left(limits, read.len(), elapsed);
+            let time_left = time_left(limits, buffer.len(), elapsed);
             sleep(time_left.min(time_max.saturating_sub(elapsed))).await;
         };
         let frame = tokio::select! {
             biased;
-            error = part.evicted() => return Err(error.into()),
+            error = permit.evicted() => return Err(error.into()),
             frame = body.frame() => frame,
-            () = too_late => return Err(too_slow()),
+            () = timed_out => return Err(too_slow()),
         };
-        let Some(frame) = frame else { return Ok(read.into()) };
-        let Ok(chunk) = frame.map_err(|problem| interrupted_body_error(&problem))?.into_data()
-        else {
-            continue;
-        };
-        let bytes = read.len() + chunk.len();
+        let Some(frame) = frame else { return Ok(buffer.into()) };
+        let frame = frame.map_err(|error| interrupted_body_error(&error))?;
+        let Ok(chunk) = frame.into_data() else { continue };
+
+        let bytes = buffer.len() + chunk.len();
         if bytes > bytes_max {
             return Err(too_large(bytes_max).into());
         }
-        // One connection of HTTP/2 may have many unfinished bodies. If the budget is full, a small one must arrive quickly.
+        // An HTTP/2 connection may have many unfinished bodies. If the budget is full, a small body
+        // must arrive quickly.
         if bytes > SMALL_BYTES_MAX || body.discard_for.is_some() && !body.is_end_stream() {
-            time_max = match Box::pin(budget.receive(part, bytes, declared.unwrap_or(0))).await {
+            time_max = match Box::pin(budget.receive(permit, bytes, declared.unwrap_or(0))).await {
                 Ok(()) => Duration::MAX,
                 Err(_) if bytes <= SMALL_BYTES_MAX => SLOW_AFTER,
                 Err(busy) => return Err(busy.into()),
             };
         }
-        if read.is_empty() && body.is_end_stream() {
+
+        // A body that arrives in one chunk needs no copy.
+        if buffer.is_empty() && body.is_end_stream() {
             return Ok(chunk);
         }
-        if let Some(declared) = declared.filter(|_| bytes > read.capacity()) {
-            read.reserve_exact(capacity_for(bytes, declared) - read.len());
+        if let Some(declared) = declared
+            && bytes > buffer.capacity()
+        {
+            buffer.reserve_exact(capacity_for(bytes, declared) - buffer.len());
         }
-        read.extend_from_slice(&chunk);
+        buffer.extend_from_slice(&chunk);
     }
 }
 
-/// The size of a body's buffer. It doubles so that it ends at the declared length. It is at most twice the bytes that have
-/// arrived, because the budget counts only those.
+/// The size of a body's buffer. It doubles so that it ends at the declared length. It is at most
+/// twice the bytes that have arrived, because the budget counts only those.
 fn capacity_for(arrived: usize, declared: usize) -> usize {
     let halvings = declared.checked_div(arrived).and_then(usize::checked_ilog2);
     halvings.map_or(2 * arrived, |halvings| declared >> halvings)
 }
 
-/// How long to wait for the next piece of a body: the idle timeout, or less for a slow body. In total, a body may
-/// take the idle timeout plus the time that its received bytes take at the minimum rate.
+/// How long to wait for the next piece of a body: the idle timeout, or less for a slow body. In
+/// total, a body may take the idle timeout plus the time that its received bytes take at the
+/// minimum rate.
 fn time_left(limits: &Limits, received: usize, elapsed: Duration) -> Duration {
     let idle = limits.body_idle_timeout;
     let rate = f64::from(limits.body_bytes_per_second_min.max(1));
@@ -245,16 +262,16 @@ fn too_large(bytes_max: usize) -> ApiError {
     ApiError::new(Code::PayloadTooLarge, error).with("field", "body").with("bytes_max", bytes_max)
 }
 
-/// The network may have paused for a moment, so the client may retry (RFC 9110 §15.5.9). There is no other code for
-/// this, because released clients only know the codes of their table.
+/// The network may have paused for a moment, so the client may retry (RFC 9110 §15.5.9). There is
+/// no other code for this, because released clients only know the codes of their table.
 fn too_slow() -> Failure {
     let error = ApiError::new(Code::InvalidJson, "The body arrived too slowly. Try again.");
     let error = ApiError { retryable: true, ..error.with("field", "body") };
     Failure { status: Some(StatusCode::REQUEST_TIMEOUT), ..error.into() }
 }
 
-fn interrupted_body_error(problem: &hyper::Error) -> ApiError {
-    let error = format!("The body is incomplete: {problem}.");
+fn interrupted_body_error(cause: &hyper::Error) -> ApiError {
+    let error = format!("The body is incomplete: {cause}.");
     ApiError::new(Code::InvalidJson, error).with("field", "body")
 }
 

@@ -42,18 +42,21 @@ pub(crate) struct AdmittedRequest {
     pub(crate) activity: Arc<Activity>,
     pub(crate) peer: ConnectionAddresses,
     pub(crate) caller: Caller,
-    /// Takes the parts of the request that the audit shows, if it shows any.
+    /// Collects the parts of the request that the audit records, if it records any.
     pub(crate) details: Option<Arc<AuditDetails>>,
 }
 
-/// Marks a request that waits for its turn once its body is read. Over HTTP/2, an unread body would block other streams.
+/// Marks a request that waits for its turn once its body is read. Over HTTP/2, an unread body would
+/// block other streams.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct TurnAfterBody;
 
-/// The argument of a handler, built from an arrival. If that fails, the failure is the response.
+/// The argument of a handler, built from an admitted request. If that fails, the failure is the
+/// response.
 pub(crate) trait FromRequest: Sized {
-    fn from_request(arrival: AdmittedRequest)
-    -> impl Future<Output = Result<Self, Failure>> + Send;
+    fn from_request(
+        admitted: AdmittedRequest,
+    ) -> impl Future<Output = Result<Self, Failure>> + Send;
 }
 
 /// One call, completely read.
@@ -104,15 +107,15 @@ impl<'request> CallHeaders<'request> {
 
 /// For handlers that report failures in their own format.
 impl FromRequest for AdmittedRequest {
-    async fn from_request(arrival: AdmittedRequest) -> Result<Self, Failure> {
-        Ok(arrival)
+    async fn from_request(admitted: AdmittedRequest) -> Result<Self, Failure> {
+        Ok(admitted)
     }
 }
 
 impl FromRequest for Call {
-    async fn from_request(arrival: AdmittedRequest) -> Result<Self, Failure> {
+    async fn from_request(admitted: AdmittedRequest) -> Result<Self, Failure> {
         let AdmittedRequest { mut request, parameter, server, activity, peer, caller, details } =
-            arrival;
+            admitted;
         let takes_body = !matches!(*request.method(), Method::GET | Method::HEAD);
         let encoding =
             if takes_body { ContentEncoding::from_headers(request.headers()) } else { Ok(None) };
@@ -120,10 +123,11 @@ impl FromRequest for Call {
 
         // Reads the body even if nothing uses it, because hyper closes the connection otherwise.
         let body = body::read(encoding, request.body_mut(), &server, caller.id()).await?;
-        // The dispatcher only counted the length that a request declares. A body may have none, or be compressed.
-        let more_bytes = (body.len() as u64).saturating_sub(request.body().declared_bytes());
-        if more_bytes > 0 {
-            server.rate_limits.add_bytes(&caller, request.uri().path(), more_bytes);
+        // The dispatcher only counted the length that a request declares. A body may have none, or
+        // be compressed.
+        let uncounted_bytes = (body.len() as u64).saturating_sub(request.body().declared_bytes());
+        if uncounted_bytes > 0 {
+            server.rate_limits.add_bytes(&caller, request.uri().path(), uncounted_bytes);
         }
         let body = if takes_body { body } else { Bytes::new() };
 
@@ -157,20 +161,21 @@ impl FromRequest for Call {
 
 /// For the dashboard's files, which read more headers than a [`Call`] has.
 impl FromRequest for (HeaderMap, Call) {
-    async fn from_request(arrival: AdmittedRequest) -> Result<Self, Failure> {
-        let headers = arrival.request.headers().clone();
-        Ok((headers, Call::from_request(arrival).await?))
+    async fn from_request(admitted: AdmittedRequest) -> Result<Self, Failure> {
+        let headers = admitted.request.headers().clone();
+        Ok((headers, Call::from_request(admitted).await?))
     }
 }
 
 impl Call {
-    /// Takes the body out of the call. A request that then waits must not keep its body, because it may be 8 MiB of
-    /// blanks that no limit counts any more.
+    /// Takes the body out of the call. A request that then waits must not keep its body, because it
+    /// may be 8 MiB of whitespace that no limit counts any more.
     pub(crate) fn take_body(&mut self) -> Bytes {
         std::mem::take(&mut self.body)
     }
 
-    /// Takes the body out of the call, for a request that keeps it while it waits. Fails if bodies take too much memory.
+    /// Takes the body out of the call, for a request that keeps it while it waits. Fails if bodies
+    /// take too much memory.
     pub(crate) fn take_counted_body(&mut self) -> Result<Bytes, ApiError> {
         body::counted(self.take_body(), self.server.budget.permit(self.caller.id()))
     }
@@ -193,8 +198,8 @@ impl Call {
         parse(&name).map_err(|error| ApiError::invalid(field, error))
     }
 
-    /// Refuses a query, by the name of its first parameter. If the parameter were ignored, the client would believe
-    /// that it had an effect.
+    /// Refuses a query, by the name of its first parameter. If the parameter were ignored, the
+    /// client would believe that it had an effect.
     pub(crate) fn no_query(&self) -> Result<(), ApiError> {
         let Some(query) = self.query.as_deref().filter(|query| !query.is_empty()) else {
             return Ok(());
@@ -203,8 +208,9 @@ impl Call {
         Err(ApiError::invalid(name, "is unknown: this call has no query parameters"))
     }
 
-    /// A job with its id: the id in the request; else the caller's key with the job's index in the request, so that a
-    /// retry gets the same id; else a new id.
+    /// Gives a job its id. The id in the request comes first. Otherwise the id is the caller's key
+    /// with the job's index in the request, so that a retry gets the same id. Without a key, the
+    /// job gets a new id.
     pub(crate) fn new_job(
         &self,
         mut job: AddRequest,
@@ -239,8 +245,9 @@ impl Call {
         Ok(given.unwrap_or_else(|| self.fresh_request_id()))
     }
 
-    /// Proposes an operation under the request id in its body (`named`) or in the header. Without either, the operation
-    /// gets a new id: the cluster then recognizes a repetition by a node, but not by the client.
+    /// Proposes an operation under the request id in its body (`named`) or in the header. Without
+    /// either, the operation gets a new id: the cluster then recognizes a repetition by a node, but
+    /// not by the client.
     pub(crate) async fn operate(
         &self,
         named: Option<RequestId>,
@@ -279,15 +286,16 @@ impl Call {
 
     async fn wait_for_version(&self, version: Version) -> Result<(), Failure> {
         let handle = &self.server.handle;
-        // This node may be the last to learn that the cluster has switched its version, so it asks for the newest
-        // state.
+        // This node may be the last to learn that the cluster has switched its version, so it asks
+        // for the newest state.
         let deadline = tokio::time::Instant::now() + self.hold;
-        let (in_force, waits_for) = loop {
+        let (current_version, waits_for) = loop {
             let view = handle.read(Consistency::Linearizable, self.hold, State::version).await?;
             if view.value >= version.0 {
                 return Ok(());
             }
-            // If no server holds it up, the switch is in progress.
+
+            // If no server blocks the switch, it is in progress.
             let waits_for = handle.log_version().waits_for;
             if waits_for.is_some() || tokio::time::Instant::now() >= deadline {
                 break (view.value, waits_for);
@@ -296,14 +304,14 @@ impl Call {
         };
 
         let waits_for = waits_for.unwrap_or_else(|| "the leader".to_owned());
-        // The caller may have several addresses.
-        let named = waits_for.replacen("this node", &handle.status().raft.me.label, 1);
+        // The client may use several servers, so "this node" would be ambiguous.
+        let blocker = waits_for.replacen("this node", &handle.status().raft.me.label, 1);
         let error = format!(
-            "This call requires version {} of the log, but the cluster still has version {in_force}. The switch waits for {named}.",
+            "This call requires version {} of the log, but the cluster still has version {current_version}. The switch waits for {blocker}.",
             version.0
         );
         let error = ApiError::new(Code::NotReady, error).with("retry_after_ms", 1000);
-        Err(error.with("waits_for", waits_for).with("log_version", in_force).into())
+        Err(error.with("waits_for", waits_for).with("log_version", current_version).into())
     }
 
     /// The command for a completion. Each job of `then` gets an id if it has none.
@@ -330,14 +338,14 @@ impl Call {
         handle.submit(commands, self.hold).await.map_err(|error| refusal(handle, error))
     }
 
-    /// The revision after these outcomes. Without any outcome it is that of a new read, so that `rev` respects real
-    /// time even in a response to an empty request (S12).
+    /// The revision after these outcomes. Without any outcome it is that of a new read, so that
+    /// `rev` respects real time even in a response to an empty request (S12).
     pub(crate) async fn rev_after(&self, outcomes: &[Outcome]) -> Result<Rev, Failure> {
         if let Some(last) = outcomes.last() {
             return Ok(last.rev);
         }
-        let now = self.server.handle.read(Consistency::Linearizable, self.hold, |_| ());
-        Ok(Box::pin(now).await?.rev)
+        let read = self.server.handle.read(Consistency::Linearizable, self.hold, |_| ());
+        Ok(Box::pin(read).await?.rev)
     }
 
     /// Proposes one command.
@@ -379,9 +387,9 @@ fn hold(header: Option<&HeaderValue>, default_hold: Duration) -> Result<Duration
 fn idempotency_key(header: Option<&HeaderValue>) -> Result<Option<RequestId>, ApiError> {
     let Some(header) = header else { return Ok(None) };
     let given = header.to_str().unwrap_or_default();
-    // The header's draft (draft-ietf-httpapi-idempotency-key-header §2.1) puts the key in quotes, and people also send
-    // it without. Names can't contain quotes, so both forms mean the same key, even after a client library begins to
-    // add quotes.
+    // The header's draft (draft-ietf-httpapi-idempotency-key-header §2.1) puts the key in quotes,
+    // and people also send it without. Names can't contain quotes, so both forms mean the same key,
+    // even after a client library begins to add quotes.
     let quoted = given.strip_prefix('"').and_then(|key| key.strip_suffix('"'));
     let key = RequestId::parse(quoted.unwrap_or(given));
     key.map(Some).map_err(|error| ApiError::invalid("Idempotency-Key", error))

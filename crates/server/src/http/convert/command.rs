@@ -1,5 +1,5 @@
-//! Turns requests into the queue's commands. Only this module fills in defaults and ids. Clients in the same process
-//! (the simulation) use it, too.
+//! Turns requests into the queue's commands. Only this module fills in defaults and ids. Clients in
+//! the same process (the simulation) use it, too.
 
 use std::{
     collections::BTreeSet,
@@ -49,11 +49,13 @@ impl JobToAdd {
             run_max_ms: request.run_max_ms,
             share: request.share.take(),
         };
+
         let is_private = request.private.unwrap_or_default();
-        let mode = request.unique.take().map(|key| {
+        let mut mode = None;
+        if let Some(key) = request.unique.take() {
             request.tags.insert(UNIQUE_TAG.to_owned(), key);
-            request.on_duplicate.unwrap_or_default()
-        });
+            mode = Some(request.on_duplicate.unwrap_or_default());
+        }
         if let Some(cost) = request.cost {
             request.tags.insert(COST_TAG.to_owned(), cost.to_string());
         }
@@ -74,13 +76,13 @@ pub(super) fn need((name, need): (String, wire::Need)) -> (Arc<str>, Need) {
     (name.into(), need)
 }
 
-fn has((name, has): (String, wire::Resource)) -> (Arc<str>, Resource) {
-    let has = match has {
+fn resource((name, resource): (String, wire::Resource)) -> (Arc<str>, Resource) {
+    let resource = match resource {
         wire::Resource::Amount(amount) => Resource::Amount(amount),
         wire::Resource::Kind(kind) => Resource::Kinds([kind.into()].into()),
         wire::Resource::Kinds(kinds) => Resource::Kinds(kinds.into_iter().map(Arc::from).collect()),
     };
-    (name.into(), has)
+    (name.into(), resource)
 }
 
 /// The command that adds the job of a request, with this id.
@@ -88,15 +90,15 @@ pub fn add_one(id: JobId, request: wire::AddRequest) -> Command {
     add([JobToAdd::new(id, request)])
 }
 
-/// The command that adds jobs. It is the shortest one that fits.
-pub(crate) fn add(target: impl AsRef<[JobToAdd]> + IntoIterator<Item = JobToAdd>) -> Command {
-    if target.as_ref().iter().all(JobToAdd::is_plain) {
-        let jobs = target.into_iter().map(|jobs| jobs.job).collect();
+/// The shortest command that can add these jobs.
+pub(crate) fn add(jobs: impl AsRef<[JobToAdd]> + IntoIterator<Item = JobToAdd>) -> Command {
+    if jobs.as_ref().iter().all(JobToAdd::is_plain) {
+        let jobs = jobs.into_iter().map(|to_add| to_add.job).collect();
         return Command::Add(Add { jobs });
     }
 
-    let modes = modes(target.as_ref());
-    let add = with_conditions(target.into_iter().collect());
+    let modes = modes(jobs.as_ref());
+    let add = with_conditions(jobs.into_iter().collect());
     match modes {
         Some(modes) => Command::AddUnique(Box::new(AddUnique { add, modes })),
         None => Command::AddWithConditions(add),
@@ -104,24 +106,25 @@ pub(crate) fn add(target: impl AsRef<[JobToAdd]> + IntoIterator<Item = JobToAdd>
 }
 
 /// The jobs, their conditions, and the queues that they make private.
-pub(crate) fn with_conditions(job_to_adds: Vec<JobToAdd>) -> AddWithConditions {
-    let private = job_to_adds.iter().filter(|jobs| jobs.is_private);
-    let private_queues: BTreeSet<QueueName> = private.map(|jobs| jobs.job.queue.clone()).collect();
-    let (jobs, conditions) = split_conditions(job_to_adds);
+pub(crate) fn with_conditions(jobs: Vec<JobToAdd>) -> AddWithConditions {
+    let private = jobs.iter().filter(|to_add| to_add.is_private);
+    let private_queues: BTreeSet<QueueName> =
+        private.map(|to_add| to_add.job.queue.clone()).collect();
+    let (jobs, conditions) = split_conditions(jobs);
     AddWithConditions { jobs, conditions, private_queues }
 }
 
 /// The mode of each job; `None` if no job has `unique`.
 fn modes(jobs: &[JobToAdd]) -> Option<Vec<Option<OnDuplicate>>> {
-    let modes = jobs.iter().map(|jobs| jobs.mode);
-    modes.clone().any(|mode| mode.is_some()).then(|| modes.collect())
+    let modes = jobs.iter().map(|to_add| to_add.mode);
+    if modes.clone().any(|mode| mode.is_some()) { Some(modes.collect()) } else { None }
 }
 
 /// Separates jobs from their conditions. The list of conditions is empty if no job has any.
-fn split_conditions(job_to_adds: Vec<JobToAdd>) -> (Vec<NewJob>, Vec<Conditions>) {
-    let has_any = job_to_adds.iter().any(|jobs| !jobs.conditions.is_empty());
-    let (jobs, conditions) = job_to_adds.into_iter().map(|job| (job.job, job.conditions)).unzip();
-    (jobs, if has_any { conditions } else { Vec::new() })
+fn split_conditions(jobs: Vec<JobToAdd>) -> (Vec<NewJob>, Vec<Conditions>) {
+    let has_conditions = jobs.iter().any(|to_add| !to_add.conditions.is_empty());
+    let (jobs, conditions) = jobs.into_iter().map(|to_add| (to_add.job, to_add.conditions)).unzip();
+    (jobs, if has_conditions { conditions } else { Vec::new() })
 }
 
 /// Converts a job of a request to the queue's type, with this id and all defaults.
@@ -176,8 +179,8 @@ fn backoff(backoff: wire::Backoff) -> Backoff {
     clippy::cast_sign_loss,
     reason = "the wire holds factors and jitters to 0–1000, so this is at most a million"
 )]
-fn thousandths(number: f64) -> u32 {
-    (number * 1000.0).round() as u32
+fn thousandths(factor: f64) -> u32 {
+    (factor * 1000.0).round() as u32
 }
 
 /// The claim that a request describes.
@@ -190,7 +193,7 @@ pub fn claim(
         wire::ClaimKind::One => 1,
         wire::ClaimKind::Batch => claim.max.unwrap_or(BATCH_MAX),
     };
-    let capacity = claim.capacity.into_iter().map(has).collect();
+    let capacity = claim.capacity.into_iter().map(resource).collect();
     let rank = claim.rank.unwrap_or_default();
     let claim = Claim {
         worker: claim.node_id,
@@ -224,12 +227,14 @@ pub fn complete(complete: wire::CompleteRequest, fresh_id: impl Fn() -> JobId) -
     let then: Vec<JobToAdd> = then.collect();
     let modes = modes(&then);
     let (follow_ups, conditions) = split_conditions(then);
+
     let omitted = complete.result_omitted.as_deref().map(state::omitted_result);
     let complete = Complete {
         lease: LeaseRef { job: complete.work_id, token: complete.token },
         result: omitted.or_else(|| complete.result.map(json_bytes)),
         follow_ups,
     };
+
     if let Some(modes) = modes {
         let with = CompleteWithConditions { complete, conditions };
         Command::CompleteUnique(Box::new(CompleteUnique { with, modes }))
@@ -264,7 +269,8 @@ pub fn release(request: wire::ReleaseRequest) -> ReleaseWithDetails {
     }
 }
 
-/// The command for `pause_share_ms`. It must come before the failure or release, while the token still holds the job.
+/// The command for `pause_share_ms`. It must come before the failure or release, while the token
+/// still holds the job.
 pub fn pause_share(lease: &LeaseRef, pause_share_ms: Option<u64>) -> Option<Command> {
     pause_share_ms.map(|ms| Command::PauseShare(PauseShare { lease: lease.clone(), ms }))
 }

@@ -44,12 +44,14 @@ use crate::{
     node::{DisconnectReason, Handle, SharedLimit},
 };
 
-/// The most bytes of a request's head that hyper accepts. This bounds memory. The dispatcher already refuses heads
-/// above [`Limits::header_bytes_max`], with a response that says so.
+/// The most bytes of a request's head that hyper accepts. This bounds memory. The dispatcher
+/// already refuses heads above [`Limits::header_bytes_max`], with a response that says so.
 const HEAD_BUFFER_BYTES: u32 = 64 << 10;
-/// The most streams that the server resets for errors in the whole life of one HTTP/2 connection (RUSTSEC-2024-0003).
+/// The most streams that the server resets for errors in the whole life of one HTTP/2 connection
+/// (RUSTSEC-2024-0003).
 const OWN_RESETS_MAX: usize = 1024;
-/// The time between HTTP/2 pings, and the time that a client has to respond to a ping before it is disconnected.
+/// The time between HTTP/2 pings, and the time that a client has to respond to a ping before it is
+/// disconnected.
 const PING_INTERVAL: Duration = Duration::from_secs(20);
 
 /// A running server.
@@ -65,8 +67,8 @@ impl Server {
         self.local_addr
     }
 
-    /// Waits until the server has stopped: its port is free, and every request has completed or was cut off after
-    /// [`Limits::drain_timeout`].
+    /// Waits until the server has stopped: its port is free, and every request has completed or was
+    /// cut off after [`Limits::drain_timeout`].
     pub async fn stopped(self) {
         if let Err(error) = self.accepting.await {
             tracing::error!(fault = %error, "the accept loop failed");
@@ -74,10 +76,11 @@ impl Server {
     }
 }
 
-/// Binds [`HttpOptions::listen`] and serves `handle` there until `shutdown` ends. Then it stops so that no client
-/// loses a response. For [`Limits::shutdown_grace`] it still accepts requests, and each response says that its connection
-/// will close. Then it stops listening, completes all calls that wait for something ([`Handle::end_waits`]), lets
-/// requests finish and closes idle connections.
+/// Binds [`HttpOptions::listen`] and serves `handle` there until `shutdown` ends. Then it stops so
+/// that no client loses a response. For [`Limits::shutdown_grace`] it still accepts requests, and
+/// each response says that its connection will close. Then it stops listening, completes all calls
+/// that wait for something ([`Handle::end_waits`]), lets requests finish and closes idle
+/// connections.
 pub async fn serve(
     options: HttpOptions,
     handle: Handle,
@@ -90,8 +93,8 @@ pub async fn serve(
     serve_on(listener, options, handle, shutdown)
 }
 
-/// Like [`serve`], but on a listener that is already bound, so that no other process can take its port between a
-/// check and its use. Doesn't bind [`HttpOptions::listen`].
+/// Like [`serve`], but on a listener that is already bound, so that no other process can take its
+/// port between a check and its use. Doesn't bind [`HttpOptions::listen`].
 pub fn serve_on(
     listener: TcpListener,
     options: HttpOptions,
@@ -102,19 +105,22 @@ pub fn serve_on(
     let bound = listener.local_addr();
     let local_addr = bound.map_err(|source| ServeError::Listen { address, source })?;
     check_exposure(&options, local_addr)?;
+
     if options.exposure == Exposure::Insecure && !local_addr.ip().is_loopback() {
         if handle.is_closed() {
             tracing::info!("`insecure` has no effect, because the cluster is closed: remove it");
         } else {
-            let who = if options.access.is_some() {
+            let risk = if options.access.is_some() {
                 "access tokens go unencrypted to"
             } else {
                 "anyone who reaches it may use the queue at"
             };
-            tracing::warn!(address = %local_addr, "{who} this address");
+            tracing::warn!(address = %local_addr, "{risk} this address");
         }
     }
-    let (limits, http_metrics) = (options.limits, HttpMetrics::new());
+
+    let limits = options.limits;
+    let http_metrics = HttpMetrics::new();
     let server = ServerState {
         turns: Turns::new(runtime::Handle::current().metrics().num_workers(), &http_metrics),
         overload: OverloadMonitor::default(),
@@ -134,8 +140,9 @@ pub fn serve_on(
         audit: Arc::default(),
         token_use: TokenUseReporter::default(),
     };
+
     let context = Arc::new(ConnectionContext {
-        answers_bytes: SharedLimit::new(server.limits.answers_bytes_max),
+        response_bytes: SharedLimit::new(server.limits.answers_bytes_max),
         dispatcher: Dispatcher::new(server),
     });
     let accepting = tokio::spawn(context.accept_until(shutdown, listener));
@@ -156,14 +163,16 @@ fn builder(limits: &Limits, activity: &Arc<Activity>) -> Builder<TokioExecutor> 
     builder
         .http1()
         .timer(TokioTimer::new())
-        // The watchdog enforces this deadline, because hyper's timer also runs while a connection is idle.
+        // The watchdog enforces this deadline, because hyper's timer also runs while a connection
+        // is idle.
         .header_read_timeout(None)
         .max_buf_size(HEAD_BUFFER_BYTES as usize);
     builder
         .http2()
         .timer(PingTimer(Arc::clone(activity)))
         .max_concurrent_streams(limits.streams_max)
-        // A client may cancel all its streams before the server has seen them. More resets end the connection (CVE-2023-44487).
+        // A client may cancel all its streams before the server has seen them. More resets end the
+        // connection (CVE-2023-44487).
         .max_pending_accept_reset_streams(limits.streams_max as usize)
         .max_local_error_reset_streams(OWN_RESETS_MAX)
         .max_header_list_size(HEAD_BUFFER_BYTES)
@@ -177,7 +186,7 @@ fn builder(limits: &Limits, activity: &Arc<Activity>) -> Builder<TokioExecutor> 
 struct ConnectionContext {
     dispatcher: Dispatcher,
     /// The bytes that the responses of all connections take; see [`Activity::new`].
-    answers_bytes: Arc<SharedLimit>,
+    response_bytes: Arc<SharedLimit>,
 }
 
 impl ConnectionContext {
@@ -188,9 +197,11 @@ impl ConnectionContext {
     ) {
         let server @ ServerState { limits, .. } = &*self.dispatcher.server;
         let mut connections = Connections::new(limits);
-        // Its own task, because it measures the scheduler's rounds. It ends when this is dropped.
+        // The turn scheduler has its own task, because it measures the runtime's rounds. Dropping
+        // the set ends it.
         let mut turns = JoinSet::new();
         turns.spawn(run_turn_scheduler(Arc::clone(&self.dispatcher.server)));
+
         tokio::pin!(shutdown);
         loop {
             tokio::select! {
@@ -201,6 +212,8 @@ impl ConnectionContext {
                 }
             }
         }
+
+        // Keep accepting during the grace period, while responses tell clients to disconnect.
         self.dispatcher.close();
         let shutdown_grace = sleep(limits.shutdown_grace);
         tokio::pin!(shutdown_grace);
@@ -213,6 +226,8 @@ impl ConnectionContext {
                 }
             }
         }
+
+        // Stop listening, and let the requests in progress finish.
         connections.accept_backlog(&self, listener);
         self.dispatcher.end_waits();
         connections.close(limits.drain_timeout).await;
@@ -241,23 +256,27 @@ impl ConnectionContext {
     ) {
         let state @ ServerState { handle, limits, http_metrics, .. } = &*self.dispatcher.server;
         let _memory = handle.hold_memory(Limits::CONNECTION_BYTES);
-        let (_open, activity) =
-            (http_metrics.connection(), Activity::new(limits, &self.answers_bytes));
+        let _open = http_metrics.connection();
+        let activity = Activity::new(limits, &self.response_bytes);
+
         // A connection that has already ended has no addresses.
-        let ip = |end: io::Result<SocketAddr>| {
-            end.map_or(Ipv4Addr::UNSPECIFIED.into(), |address| address.ip())
+        let ip = |address: io::Result<SocketAddr>| {
+            address.map_or(Ipv4Addr::UNSPECIFIED.into(), |address| address.ip())
         };
-        let (from, to) = (ip(stream.peer_addr()), ip(stream.local_addr()));
-        let is_late = async {
-            let is_closing = async { drop(closing.wait_for(|is_closing| *is_closing).await) };
-            if timeout(limits.header_timeout, is_closing).await.is_ok() {
+        let from = ip(stream.peer_addr());
+        let to = ip(stream.local_addr());
+
+        // Set up the socket, which includes the TLS handshake.
+        let setup_timed_out = async {
+            let shutdown = async { drop(closing.wait_for(|is_closing| *is_closing).await) };
+            if timeout(limits.header_timeout, shutdown).await.is_ok() {
                 sleep(limits.shutdown_grace).await;
             }
         };
         let socket = tokio::select! {
             biased;
             socket = ClientSocket::accept(stream, from, state) => socket,
-            () = is_late => Err(io::ErrorKind::TimedOut.into()),
+            () = setup_timed_out => Err(io::ErrorKind::TimedOut.into()),
         };
         let socket = match socket {
             Ok(socket) => socket,
@@ -266,6 +285,7 @@ impl ConnectionContext {
                 return;
             }
         };
+
         let peer =
             ConnectionAddresses { from, to, is_encrypted: matches!(socket, ClientSocket::Tls(_)) };
         let stream = TokioIo::new(Stream::new(socket, Arc::clone(&activity)));
@@ -282,12 +302,14 @@ impl ConnectionContext {
         let service = service_fn(|request| Arc::clone(&served).respond(request));
         let connection = builder(limits, &activity).serve_connection(stream, service).into_owned();
         tokio::pin!(connection);
+
+        // Serve until the client disconnects, or until there is a reason to close gracefully.
         let may_close = async {
             // An error means that the server has ended, and the connection with it.
             _ = closing.wait_for(|is_closing| *is_closing).await;
             activity.may_close(limits.shutdown_grace).await;
         };
-        let is_used_up = async {
+        let reserved_slot_used = async {
             match slot.reserved() {
                 Some(reserved) => reserved.requested().await,
                 None => pending().await,
@@ -297,7 +319,7 @@ impl ConnectionContext {
             tokio::select! {
                 biased;
                 () = may_close => {}
-                () = is_used_up => {}
+                () = reserved_slot_used => {}
                 () = served.unavailable.notified() => {}
             }
         };
@@ -340,7 +362,7 @@ impl ServedConnection {
         if let Some(reserved) = self.connection.slot.reserved() {
             reserved.on_request(&request);
         }
-        // Not in the future, because hyper looks for the end before it polls that.
+        // This can't be inside the future, because hyper checks for EOF before it polls the future.
         self.connection.activity.withhold_end(request.version());
         let request = self.context.dispatcher.boxed(request);
 
@@ -356,7 +378,8 @@ impl ServedConnection {
     }
 }
 
-/// Waits until a connection must be cut, because its access token is no longer valid or it has missed a deadline.
+/// Waits until a connection must be cut, because its access token is no longer valid or it has
+/// missed a deadline.
 async fn watch_connection(activity: &Activity, handle: &Handle, from: IpAddr) {
     tokio::select! {
         () = activity.in_use.refused(handle.access_changes(), || WallMs(handle.wall_ms())) => {
@@ -398,8 +421,8 @@ impl Connections {
         self.open.spawn(Arc::clone(context).serve_in_slot(stream, slot, self.closing.subscribe()));
     }
 
-    /// Accepts the connections in the listener's backlog, while there are free slots, and stops listening. Closing the
-    /// listener resets the connections that are left in its backlog.
+    /// Accepts the connections in the listener's backlog, while there are free slots, and stops
+    /// listening. Closing the listener resets the connections that are left in its backlog.
     fn accept_backlog(&mut self, context: &Arc<ConnectionContext>, listener: TcpListener) {
         let Ok(listener) = listener.into_std() else { return };
         while let Some(slot) = self.slots.try_take() {
@@ -407,12 +430,15 @@ impl Connections {
                 self.start(context, (stream, slot));
                 continue;
             }
+
             let stream = match listener.accept() {
                 Ok((stream, _)) => stream,
-                // This client disconnected before it was accepted. Others may be behind it in the backlog.
+                // This client disconnected before it was accepted. Others may be behind it in the
+                // backlog.
                 Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => continue,
-                // The listener doesn't block: `WouldBlock` says that the backlog is empty. After any other error,
-                // probably a lack of file descriptors, the next attempt would fail, too.
+                // The listener doesn't block: `WouldBlock` says that the backlog is empty. After
+                // any other error, probably a lack of file descriptors, the next attempt would
+                // fail, too.
                 Err(_) => return,
             };
             if let Ok(stream) =
@@ -426,8 +452,8 @@ impl Connections {
 
     async fn close(mut self, time_limit: Duration) {
         self.closing.send_replace(true);
-        let all = async { while self.open.join_next().await.is_some() {} };
-        if timeout(time_limit, all).await.is_err() {
+        let all_closed = async { while self.open.join_next().await.is_some() {} };
+        if timeout(time_limit, all_closed).await.is_err() {
             tracing::warn!(
                 connections = self.open.len(),
                 "closed connections with unfinished requests"
@@ -437,16 +463,16 @@ impl Connections {
     }
 }
 
-/// Sets the kernel's options for a connection. Ignores errors, because a connection that has already ended needs no
-/// options.
+/// Sets the kernel's options for a connection. Ignores errors, because a connection that has
+/// already ended needs no options.
 fn prepare(stream: &TcpStream) {
     // Responses are small and written at once, so Nagle's algorithm would only delay them.
     _ = stream.set_nodelay(true);
     set_user_timeout(stream, None);
 }
 
-/// Returns the next connection and its slot. Further connections stay in the listener's backlog meanwhile. Safe to drop
-/// between two polls, because `waiting` keeps the accepted connection.
+/// Returns the next connection and its slot. Further connections stay in the listener's backlog
+/// meanwhile. Safe to drop between two polls, because `waiting` keeps the accepted connection.
 async fn admit(
     server: &ServerState,
     listener: &TcpListener,
@@ -456,6 +482,7 @@ async fn admit(
     if waiting.is_none() {
         *waiting = Some(accept(listener).await);
     }
+
     if slots.are_full() {
         server.connection_limit.record_excess();
         // Without tokens, a caller gains nothing by identifying itself.
@@ -466,6 +493,7 @@ async fn admit(
             slots.evict_unidentified().await;
         }
     }
+
     let slot = slots.take().await;
     (waiting.take().expect("it was set above"), slot)
 }
@@ -477,8 +505,8 @@ async fn accept(listener: &TcpListener) -> TcpStream {
                 prepare(&stream);
                 return stream;
             }
-            // No file descriptors are left, or the client disconnected before it was accepted. Other connections go
-            // on.
+            // No file descriptors are left, or the client disconnected before it was accepted. Open
+            // connections are unaffected.
             Err(error) => {
                 tracing::warn!(fault = %error, "could not accept a connection");
                 sleep(Duration::from_millis(50)).await;
@@ -495,8 +523,8 @@ mod tests {
     use super::*;
     use crate::http::connection::{BackupResponse, FullBody};
 
-    // Situation: over HTTP/1 a client reads a large response at little more than the minimum rate, for much longer
-    // than a connection may be idle. Claim: it gets the whole response.
+    // Situation: over HTTP/1 a client reads a large response at little more than the minimum rate,
+    // for much longer than a connection may be idle. Claim: it gets the whole response.
     #[tokio::test(start_paused = true)]
     async fn a_client_that_takes_a_large_answer_slowly_is_not_idle() {
         const RESPONSE_BYTES: usize = 8 << 20;
@@ -529,7 +557,8 @@ mod tests {
         }
     }
 
-    /// Whether a client gets all of a stream if it sends `request`, and then reads nothing for `pause`.
+    /// Whether a client gets all of a stream if it sends `request`, and then reads nothing for
+    /// `pause`.
     async fn survives(request: &[u8], pause: Duration, is_backup: bool) -> bool {
         const STREAM_BYTES: usize = 1 << 20;
         let limits = Limits::default();
@@ -582,7 +611,8 @@ mod tests {
         }
     }
 
-    /// Whether an HTTP/2 connection survives this many requests that are cancelled before the server reads them.
+    /// Whether an HTTP/2 connection survives this many requests that are cancelled before the
+    /// server reads them.
     async fn survives_cancelled_requests(count: u32) -> bool {
         let mut frames = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0".to_vec();
         for stream in (0..count).map(|index| (2 * index + 1).to_be_bytes()) {

@@ -1,4 +1,5 @@
-//! Dispatches requests: the checks that every request passes, and the headers that every response gets.
+//! Dispatches requests: the checks that every request passes, and the headers that every response
+//! gets.
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
@@ -44,7 +45,8 @@ const X_QUEUE_LEADER: HeaderName = HeaderName::from_static("x-queue-leader");
 const X_AMZN_REQUEST_ID: HeaderName = HeaderName::from_static("x-amzn-requestid");
 const X_REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 
-/// The writes that return saved values or lists of jobs, and return them again when they are repeated.
+/// The writes that return saved values or lists of jobs, and return them again when they are
+/// repeated.
 const WRITES_WITH_STORED_DATA: [&str; 4] =
     ["/work/save", "/work/wait", "/work/retry", "/work/bulk"];
 /// Replacing a response up to this size with an error would save too little memory.
@@ -84,7 +86,8 @@ impl Dispatcher {
         }
     }
 
-    /// Makes each further response over HTTP/1 the last of its connection, as its header `Connection` then says.
+    /// Makes each further response over HTTP/1 the last of its connection, as its header
+    /// `Connection` then says.
     pub(super) fn close(&self) {
         self.is_closing.store(true, Ordering::Relaxed);
     }
@@ -94,7 +97,8 @@ impl Dispatcher {
         self.server.handle.end_waits();
     }
 
-    /// Puts a request into a box. It passes through several futures, and each would keep space for it and copy it.
+    /// Boxes a request. It passes through several futures, and each would otherwise reserve space
+    /// for it and copy it.
     pub(super) fn boxed(&self, request: Request<Incoming>) -> Box<Request<RequestBody>> {
         let version = request.version();
         Box::new(request.map(|body| RequestBody::new(body, version, &self.server.limits)))
@@ -107,27 +111,33 @@ impl Dispatcher {
         mut request: Box<Request<RequestBody>>,
     ) -> hyper::Response<TrackedBody> {
         let Connection { activity, slot, last_token, .. } = connection;
-        let (method, version) = (request.method().clone(), request.version());
-        let (request_bytes, came_at) = (request.body().declared_bytes(), Instant::now());
+        let method = request.method().clone();
+        let version = request.version();
+        let request_bytes = request.body().declared_bytes();
+        let arrived_at = Instant::now();
         let mut is_last = slot.reserved().is_some();
         let is_probe = is_probe(&request);
         let mut in_flight = activity.begin(version);
         let id = request_id(request.headers(), &self.server.handle);
-        let (from, peer) = (connection.peer.from, caller(connection.peer, request.headers()));
+        let from = connection.peer.from;
+        let peer = client_addresses(connection.peer, request.headers());
         let sqs_route = self.sqs_router.find(&method, request.headers());
         let sdk_attempt = sqs_route.and_then(|_| SdkAttempt::from_headers(request.headers()));
         let refuse = |failure: Failure| {
             Box::new(if sqs_route.is_some() { sqs::refusal(failure) } else { failure.into() })
         };
+
+        // Admit the request: check its head, route it, authorize it, and wait for its turn.
         let mut signed_by = None;
-        let found = async {
-            admitted(&request, &self.server, is_last && !is_probe)
+        let admission = async {
+            check_head(&request, &self.server, is_last && !is_probe)
                 .map_err(|error| refuse(error.into()))?;
             if sqs_route.is_some_and(|route| !route.scopes.is_empty()) {
                 // Boxed, so that other calls don't carry its state.
                 signed_by =
                     Box::pin(signer(&self.server, peer, &mut request)).await.map_err(refuse)?;
             }
+
             let found = self.route(sqs_route, &mut request).await?;
             let token = signed_by.clone();
             let caller = self.authorize(peer, found.route, &request, token, last_token);
@@ -136,6 +146,7 @@ impl Dispatcher {
             if is_last && !is_probe {
                 return Err(refuse(self.server.connection_limit.refusal_of_caller().into()));
             }
+
             if found.route.takes_turns && version >= Version::HTTP_2 {
                 request.extensions_mut().insert(TurnAfterBody);
             } else if found.route.takes_turns {
@@ -144,40 +155,45 @@ impl Dispatcher {
             }
             Ok((found, caller))
         };
-        let found = found.await;
+        let admission = admission.await;
+
         let origin = (from, sqs_route.map(|route| route.path), signed_by.as_deref());
-        let own_caller = found.as_ref().ok().map(|(_, caller)| caller.clone());
-        if let Ok((found, caller)) = &found
+        let known_caller = admission.as_ref().ok().map(|(_, caller)| caller.clone());
+        if let Ok((found, caller)) = &admission
             && let Some(credentials) = caller.credentials
             && !revokes_itself(found, caller)
         {
             in_flight.uses(credentials);
         }
-        let (route, mut response) = match found {
+
+        // Run the handler, or audit the refusal.
+        let (route, mut response) = match admission {
             Ok((RouteMatch { route, parameter }, caller)) => {
-                let (server, activity) = (Arc::clone(&self.server), Arc::clone(activity));
-                let trace = route.audited.map(|audited| {
-                    AuditGuard::begin(&server, &request, origin, audited).set_caller(&caller)
+                let server = Arc::clone(&self.server);
+                let activity = Arc::clone(activity);
+                let audit = route.audited.map(|policy| {
+                    AuditGuard::begin(&server, &request, origin, policy).set_caller(&caller)
                 });
-                let details = trace.as_ref().map(AuditGuard::details);
-                let arrival =
+                let details = audit.as_ref().map(AuditGuard::details);
+                let admitted =
                     AdmittedRequest { request, parameter, server, activity, peer, caller, details };
-                let response = route.handler.respond(arrival).await;
-                if let Some(trace) = trace {
-                    trace.end(&response);
+                let response = route.handler.respond(admitted).await;
+                if let Some(audit) = audit {
+                    audit.end(&response);
                 }
                 (Some(route), response)
             }
             Err(refusal) => {
                 AuditGuard::begin(&self.server, &request, origin, AuditPolicy::Refusals)
                     .end(&refusal);
-                // A body that nobody reads makes hyper close the connection, so the response must say so.
-                is_last = is_last
-                    || version < Version::HTTP_2
-                        && !Box::pin(RequestBody::discard(&mut request)).await;
+                // An unread body makes hyper close the connection, so the response must say so.
+                if !is_last && version < Version::HTTP_2 {
+                    is_last = !Box::pin(RequestBody::discard(&mut request)).await;
+                }
                 (None, *refusal)
             }
         };
+
         let path = route.map_or("none", |route| route.path);
         if response.body().size_hint().exact().is_none() {
             activity.pass_end();
@@ -185,24 +201,22 @@ impl Dispatcher {
         if method == Method::HEAD {
             response = reply::without_body(response);
         }
-        let caller_id = own_caller.as_ref().map_or(CallerId::UNVERIFIED, Caller::id);
+
+        // Count the response against the memory limit and the rate limit, and in the metrics.
+        let caller_id = known_caller.as_ref().map_or(CallerId::UNVERIFIED, Caller::id);
         if let Err(over_capacity) = in_flight.on_response_ready(caller_id, whole_bytes(&response))
             && let Some(error) = replacement(&method, path, &response, over_capacity)
         {
             response = *refuse(error.into());
             _ = in_flight.on_response_ready(caller_id, whole_bytes(&response));
         }
-        if let Some(caller) = &own_caller {
+        if let Some(caller) = &known_caller {
             self.server.rate_limits.add_bytes(caller, path, whole_bytes(&response) as u64);
         }
         let successes = route.filter(|route| route.method == method).map(|route| &route.successes);
-        self.server.http_metrics.record_response(
-            &method,
-            path,
-            successes,
-            &response,
-            came_at.elapsed(),
-        );
+        let elapsed = arrived_at.elapsed();
+        self.server.http_metrics.record_response(&method, path, successes, &response, elapsed);
+
         self.announce_close(&mut response, version, is_last);
         if sqs_route.is_some() {
             stamp_sqs(&mut response, id.clone(), sdk_attempt);
@@ -214,24 +228,28 @@ impl Dispatcher {
     /// The route of a request. A call in the XML protocol of SQS may have no header that shows it.
     async fn route<'router>(
         &'router self,
-        of_sqs: Option<&'router Route>,
+        sqs_route: Option<&'router Route>,
         request: &mut Request<RequestBody>,
     ) -> Result<RouteMatch<'router>, Box<Response>> {
-        let of = |route| RouteMatch { route, parameter: None };
-        if let Some(route) = of_sqs {
-            return Ok(of(route));
+        let to_match = |route| RouteMatch { route, parameter: None };
+        if let Some(route) = sqs_route {
+            return Ok(to_match(route));
         }
+
         let found = self.router.find(request.method(), request.uri().path());
         if found.is_ok() && request.uri().path() != "/" {
             return found;
         }
-        let mut xml =
-            self.sqs_router.find_xml(request.uri().query().unwrap_or_default().as_bytes());
-        if xml.is_none() && SqsRouter::may_have_form(request) {
+
+        // The XML protocol names its action in the query, or in a form in the body.
+        let query = request.uri().query().unwrap_or_default();
+        let mut xml_route = self.sqs_router.find_xml(query.as_bytes());
+        if xml_route.is_none() && SqsRouter::may_have_form(request) {
             let form = Box::pin(RequestBody::read_ahead(request, &self.server)).await;
-            xml = self.sqs_router.find_xml(&form.map_err(|failure| Box::new(failure.into()))?);
+            let form = form.map_err(|failure| Box::new(failure.into()))?;
+            xml_route = self.sqs_router.find_xml(&form);
         }
-        xml.map_or(found, |route| Ok(of(route)))
+        xml_route.map_or(found, |route| Ok(to_match(route)))
     }
 
     /// Checks that the caller may make this call now.
@@ -243,14 +261,16 @@ impl Dispatcher {
         signer: Option<Arc<TokenRecord>>,
         last_token: &LastToken,
     ) -> Result<Caller, Failure> {
-        let (server, headers) = (&self.server, request.headers());
+        let server = &self.server;
+        let headers = request.headers();
         let caller = check(server, peer, route, headers, signer, last_token).await?;
         server.rate_limits.take(&caller, route.path, request.body().declared_bytes())?;
+
         // Only a server with the cluster key can take part in closing the cluster.
         if server.tls.is_some() && !route.scopes.is_empty() {
             // SDKs for SQS sign with a dummy key, too.
             let is_token =
-                |given: &HeaderValue| !given.as_bytes().starts_with(tls::AWS_SCHEME.as_bytes());
+                |header: &HeaderValue| !header.as_bytes().starts_with(tls::AWS_SCHEME.as_bytes());
             let has_token =
                 caller.name().is_some() || headers.get(AUTHORIZATION).is_some_and(is_token);
             server.handle.record_caller(peer.from, has_token, peer.is_encrypted);
@@ -258,7 +278,8 @@ impl Dispatcher {
         Ok(caller)
     }
 
-    /// Says so if the connection ends after this response. HTTP/2 does that in a frame, not in a header.
+    /// Adds `Connection: close` if the connection ends after this response. HTTP/2 uses a frame
+    /// instead.
     fn announce_close(&self, response: &mut Response, version: Version, is_last: bool) {
         if version < Version::HTTP_2 && (is_last || self.is_closing.load(Ordering::Relaxed)) {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
@@ -290,18 +311,20 @@ fn stamp_sqs(response: &mut Response, request_id: HeaderValue, attempt: Option<S
     }
 }
 
-/// Whether a call revokes its own token. It must get its response, although the token's other calls are cut.
+/// Whether a call revokes its own token. It must get its response, although the token's other calls
+/// are cut.
 fn revokes_itself(found: &RouteMatch<'_>, caller: &Caller) -> bool {
-    let is_own = |named: &String| {
+    let is_own = |encoded: &String| {
         caller
             .name()
-            .is_some_and(|own| percent_decoded(named).is_some_and(|text| text == own.as_str()))
+            .is_some_and(|own| percent_decoded(encoded).is_some_and(|name| name == own.as_str()))
     };
     found.route.path == "/tokens/{name}" && found.parameter.as_ref().is_some_and(is_own)
 }
 
-/// The error to send instead of a response for which there is no memory. Calls that grant jobs check the limit beforehand, and the
-/// responses of other writes are in proportion to their requests.
+/// The error to send instead of a response for which there is no memory. Calls that grant jobs
+/// check the limit beforehand, and the responses of other writes are in proportion to their
+/// requests.
 fn replacement(
     method: &Method,
     route: &str,
@@ -311,11 +334,13 @@ fn replacement(
     if method == Method::GET || sqs::only_reads(route) {
         return Some(over_capacity);
     }
-    (WRITES_WITH_STORED_DATA.contains(&route) && whole_bytes(response) > SHORT_RESPONSE_BYTES).then(|| {
-        let error = "This may have been applied, but the node is still sending too many large responses. Retry with the \
-                     same `request_id` or token.";
-        ApiError::new(Code::OutcomeUnknown, error).with("retry_after_ms", 1000)
-    })
+    if !WRITES_WITH_STORED_DATA.contains(&route) || whole_bytes(response) <= SHORT_RESPONSE_BYTES {
+        return None;
+    }
+
+    let error = "This may have been applied, but the node is still sending too many large responses. Retry with the \
+                 same `request_id` or token.";
+    Some(ApiError::new(Code::OutcomeUnknown, error).with("retry_after_ms", 1000))
 }
 
 /// The bytes that a response's body takes; 0 for a stream, which only holds one piece at a time.
@@ -324,7 +349,8 @@ fn whole_bytes(response: &Response) -> usize {
     usize::try_from(bytes).unwrap_or(usize::MAX)
 }
 
-fn admitted<B>(
+/// Checks the connection limit, the size of the request's head, and its `Host` and `Origin`.
+fn check_head<B>(
     request: &Request<B>,
     server: &ServerState,
     is_over_limit: bool,
@@ -332,6 +358,7 @@ fn admitted<B>(
     if is_over_limit {
         return Err(server.connection_limit.refusal());
     }
+
     let bytes = head_bytes(request.uri(), request.headers());
     if bytes > server.limits.header_bytes_max {
         let bytes_max = server.limits.header_bytes_max;
@@ -341,6 +368,7 @@ fn admitted<B>(
         let error = ApiError::new(Code::PayloadTooLarge, error);
         return Err(error.with("field", "header").with("bytes_max", bytes_max));
     }
+
     let host = host(request.uri(), request.headers())?;
     check_host(host, server.bound, &server.host_names)?;
     check_origin(request.headers(), host, &server.host_names)
@@ -352,17 +380,21 @@ fn head_bytes(uri: &Uri, headers: &HeaderMap) -> usize {
     headers.sum::<usize>() + uri.path().len() + uri.query().map_or(0, str::len)
 }
 
-/// Refuses unknown host names on a node that listens on loopback. The owner of another site can point its name to
-/// 127.0.0.1 (DNS rebinding), and that site's scripts then count as same-origin here. `Host` still has the name under
-/// which the page was loaded.
+/// Refuses unknown host names on a node that listens on loopback. The owner of another site can
+/// point its name to 127.0.0.1 (DNS rebinding), and that site's scripts then count as same-origin
+/// here. `Host` still has the name under which the page was loaded.
 fn check_host(host: Option<&str>, bound: SocketAddr, names: &[String]) -> Result<(), ApiError> {
-    let Some(host) = host.filter(|_| bound.ip().is_loopback()) else { return Ok(()) };
+    let Some(host) = host else { return Ok(()) };
+    if !bound.ip().is_loopback() {
+        return Ok(());
+    }
+
     let name = without_port(host);
-    let is_ours =
-        ["127.0.0.1", "localhost", "[::1]"].iter().any(|text| text.eq_ignore_ascii_case(name))
+    let is_own_name =
+        ["127.0.0.1", "localhost", "[::1]"].iter().any(|local| local.eq_ignore_ascii_case(name))
             || name.trim_matches(['[', ']']).parse() == Ok(bound.ip())
             || is_among(names, name);
-    if is_ours {
+    if is_own_name {
         return Ok(());
     }
     let error = format!(
@@ -373,8 +405,9 @@ fn check_host(host: Option<&str>, bound: SocketAddr, names: &[String]) -> Result
     Err(ApiError::new(Code::Forbidden, error).with("field", "Host"))
 }
 
-/// The address of the client. A request forwarded by a local proxy doesn't count as local, although its connection is.
-fn caller(peer: ConnectionAddresses, headers: &HeaderMap) -> ConnectionAddresses {
+/// The address of the client. A request forwarded by a local proxy doesn't count as local, although
+/// its connection is.
+fn client_addresses(peer: ConnectionAddresses, headers: &HeaderMap) -> ConnectionAddresses {
     if is_passed_on(headers) {
         ConnectionAddresses { from: Ipv4Addr::UNSPECIFIED.into(), ..peer }
     } else {
@@ -388,9 +421,9 @@ fn is_among(names: &[String], host: &str) -> bool {
     names.iter().any(|name| name.trim_matches(['[', ']']).eq_ignore_ascii_case(host))
 }
 
-/// Refuses requests from web pages of other origins. Browsers name the page's origin in every cross-origin request,
-/// and this API offers no CORS. A proxy may leave out the port in `Host`, or send another host, so pages under any of
-/// the node's names are allowed.
+/// Refuses requests from web pages of other origins. Browsers name the page's origin in every
+/// cross-origin request, and this API offers no CORS. A proxy may leave out the port in `Host`, or
+/// send another host, so pages under any of the node's names are allowed.
 fn check_origin(headers: &HeaderMap, host: Option<&str>, names: &[String]) -> Result<(), ApiError> {
     let Some(origin) = headers.get(ORIGIN) else { return Ok(()) };
     let origin = origin.to_str().unwrap_or_default();
@@ -399,6 +432,7 @@ fn check_origin(headers: &HeaderMap, host: Option<&str>, names: &[String]) -> Re
     if authority.is_some_and(is_own) {
         return Ok(());
     }
+
     let error = "Web pages of other sites can't call this node. If this is the node's own page behind a proxy, add the \
                  page's host name to the node's --host-names (host_names).";
     Err(ApiError::new(Code::Forbidden, error).with("field", "Origin"))
@@ -438,9 +472,9 @@ mod tests {
         assert!(check_host(Some("queue.example"), "0.0.0.0:8770".parse().unwrap(), &[]).is_ok());
     }
 
-    // Situation: a proxy in front of a node on loopback forwards the name that the client used, with or without a
-    // port, or sends the address that it connects to. Claim: the node answers to its configured names, its own page
-    // included, and to no others.
+    // Situation: a proxy in front of a node on loopback forwards the name that the client used,
+    // with or without a port, or sends the address that it connects to. Claim: the node answers to
+    // its configured names, its own page included, and to no others.
     #[test]
     fn a_node_behind_a_proxy_answers_to_the_names_that_it_was_given() {
         let names = ["queue.example.org".to_owned(), "203.0.113.5".to_owned()];
