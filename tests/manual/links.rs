@@ -11,6 +11,10 @@ use crate::page::root;
 fn every_link_between_the_pages_leads_somewhere() {
     let mut pages: Vec<PathBuf> = vec!["README.md".into(), "ARCHITECTURE.md".into()];
     pages.extend(["CONTRIBUTING.md".into(), "SECURITY.md".into()]);
+    pages.extend(
+        ["server", "state", "wire", "tls", "outbox"]
+            .map(|name| format!("crates/{name}/README.md").into()),
+    );
     for folder in ["docs", "docs/adr"] {
         let files = fs::read_dir(root().join(folder)).unwrap().map(|entry| entry.unwrap().path());
         let files =

@@ -1,16 +1,16 @@
 //! The complete replicated state. It changes only through [`State::apply`].
 
-use std::{collections::BTreeSet, hash::Hash, sync::Arc};
+use std::{hash::Hash, mem::take, sync::Arc};
 
 use imbl::{OrdMap, OrdSet};
 
 use crate::{
-    AccessControl, AddUnique, Audit, CancelledParent, CancelledRun, Capacity, ChildRow, Claim,
-    ClockMs, Command, CommandReply, CompleteUnique, DeadLetterRecord, Entry, ErasedJobs, Family,
-    JobId, JobNumber, JobState, LeaderlessTime, Limits, MergedAdd, MergedId, Needs, Outcome,
-    PayloadsToStore, QueueName, QueueRestriction, Rejection, ReleaseWithDetails, RemovedJobs,
-    RequestId, RetainedResult, RetentionRecord, Rev, Schedule, ScheduleName, ShareLimitChange,
-    ShareName, ShareTimes, Stop, Token, Tombstone, Transition, Version, WallMs, WorkType, WorkerId,
+    AccessControl, Audit, CancelledParent, CancelledRun, Capacity, ChildRow, Claim, ClockMs,
+    Command, CommandReply, DeadLetterRecord, Entry, ErasedJobs, Family, JobId, JobNumber, JobState,
+    LeaderlessTime, Limits, MergedAdd, MergedId, Needs, Outcome, PayloadsToStore, QueueName,
+    QueueRestriction, Rejection, ReleaseWithDetails, RemovedJobs, RequestId, RetainedResult,
+    RetentionRecord, Rev, Schedule, ScheduleName, ShareLimitChange, ShareName, ShareTimes, Stop,
+    Token, Tombstone, Transition, Version, WallMs, WorkType, WorkerId,
     index::{
         by_number::{JobMap, JobRef},
         group::FifoHeads,
@@ -22,6 +22,7 @@ use crate::{
         tombstones::Tombstones,
     },
     invariants,
+    jobs::enqueue::AddJobs,
     model::{
         attributes::SharedAttributes,
         chain::ChainHasher,
@@ -32,9 +33,6 @@ use crate::{
     queues::{operation::OperationRecord, queue::QueueRecord, share_limits::Share},
     workers::worker::WorkerRecord,
 };
-
-/// For adds that make no queue private. It is static, because dropping even an empty set costs time.
-static NO_QUEUES: BTreeSet<QueueName> = BTreeSet::new();
 
 /// The state of the queue.
 ///
@@ -64,7 +62,7 @@ pub struct State {
     /// The operations that the state remembers to recognize repeats.
     pub(crate) recent_operations: OrdMap<RequestId, OperationRecord>,
     /// The adds that were merged into other jobs, and the keys of adds, to recognize repeats. They don't count towards the limit of
-    /// `memory`, which would lock operators out.
+    /// `recent_operations`, which would lock operators out.
     pub(crate) merged_adds: OrdMap<MergedId, MergedAdd>,
     /// The shares that have a period or a pause.
     pub(crate) share_times: OrdMap<Share, ShareTimes>,
@@ -96,14 +94,20 @@ pub struct State {
     /// Snapshots store this field and `leaderless_time` only if the state follows a later version of the rules than the first.
     pub(crate) dead_letters: DeadLetterRecord,
     pub(crate) leaderless_time: LeaderlessTime,
-    /// The jobs that have left in the current entry. Empty between entries.
-    pub(crate) removed_jobs: RemovedJobs,
-    /// The long payloads of the current entry. Empty between entries.
-    pub(crate) to_store: PayloadsToStore,
-    /// The transitions of jobs in the current entry, if the caller watches them. `None` between entries.
-    pub(crate) transitions: Option<Vec<Transition>>,
+    pub(crate) effects: EntryEffects,
     /// The queues whose jobs exist for the current command, if it is limited. `None` between commands.
     pub(crate) restriction: Option<QueueRestriction>,
+}
+
+/// What the current entry has caused so far. Empty between entries.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct EntryEffects {
+    pub(crate) changes: Vec<Change>,
+    pub(crate) removed_jobs: RemovedJobs,
+    /// The long payloads.
+    pub(crate) to_store: PayloadsToStore,
+    /// `None` unless the caller watches them.
+    pub(crate) transitions: Option<Vec<Transition>>,
 }
 
 /// The results of applying one entry.
@@ -208,28 +212,34 @@ impl State {
     /// Applies one entry: first the passage of time, then the commands in order. The state keeps the data of new jobs without
     /// copying it.
     pub fn apply(&mut self, entry: Entry) -> ApplyResult {
-        let mut link = ChainHasher::begin(self.hash, &entry);
-        let mut changes = Vec::new();
-        let mut steps_left = self.advance_time(entry.stamp, &mut changes);
+        let mut hasher = ChainHasher::begin(self.hash, &entry);
+        let mut steps_left = self.advance_time(entry.stamp);
+
         let mut outcomes = Vec::with_capacity(entry.commands.len());
         for command in entry.commands {
-            let result = self.apply_command(command, &mut changes);
+            let result = self.apply_command(command);
             outcomes.push(Outcome { rev: self.rev, result });
-            self.take_steps(&mut steps_left, |state| state.continue_pending_work(&mut changes));
+            self.take_steps(&mut steps_left, Self::continue_pending_work);
         }
-        if let Some(released) = self.indexes.ready.reservations.take_released() {
-            changes.extend(released.into_iter().map(|worker| Change::Freed { worker }));
+
+        if let Some(workers) = self.indexes.ready.reservations.take_released() {
+            let freed = workers.into_iter().map(|worker| Change::Freed { worker });
+            self.effects.changes.extend(freed);
         }
         self.jobs.pack_edited();
         self.indexes.deferred_drops.sweep();
-        let removed_jobs = std::mem::take(&mut self.removed_jobs);
-        let to_store = std::mem::take(&mut self.to_store);
-        let applied = ApplyResult { outcomes, changes, removed_jobs, to_store };
-        self.hash = link.end(self.rev, &applied);
+
+        let result = ApplyResult {
+            outcomes,
+            changes: take(&mut self.effects.changes),
+            removed_jobs: take(&mut self.effects.removed_jobs),
+            to_store: take(&mut self.effects.to_store),
+        };
+        self.hash = hasher.end(self.rev, &result);
         if cfg!(debug_assertions) {
-            invariants::assert_after(self, &applied.changes);
+            invariants::assert_after(self, &result.changes);
         }
-        applied
+        result
     }
 
     /// The revision.
@@ -297,102 +307,81 @@ impl State {
             || !matches!(self.repeat_of(claim), Ok(None))
     }
 
-    pub(crate) fn apply_command(
-        &mut self,
-        command: Command,
-        changes: &mut Vec<Change>,
-    ) -> Result<CommandReply, Rejection> {
+    pub(crate) fn apply_command(&mut self, command: Command) -> Result<CommandReply, Rejection> {
         match command {
-            Command::Add(add) => self.add(add.jobs, Vec::new(), &[], &NO_QUEUES, changes),
-            Command::Claim(claim) => self.claim(&claim, &Capacity::new(), changes),
-            Command::Start(lease) => self.start(&lease, changes),
-            Command::Heartbeat(heartbeat) => Ok(self.heartbeat(&heartbeat, changes)),
-            Command::Complete(complete) => self.complete(complete, Vec::new(), &[], changes),
-            Command::Fail(fail) => self.fail(&fail, changes),
-            Command::Release(release) => self.release(
-                ReleaseWithDetails { release, reason: None, is_unstarted: false },
-                changes,
-            ),
-            Command::ReleaseWithDetails(release) => self.release(*release, changes),
-            Command::SetShortage(is_short) => {
-                self.has_shortage = is_short;
-                Ok(CommandReply::ShortageSet)
-            }
-            Command::Cancel(cancel) => self.cancel(&cancel, changes),
-            Command::Operate(operation) => self.operate(&operation, None, changes),
-            Command::OperateIf(operation, expected) => {
-                self.operate(&operation, Some(expected), changes)
-            }
-            Command::WorkerDown(down) => self.worker_down(&down),
-            Command::SwitchVersion(version) => Ok(self.switch_to(version, changes)),
-            Command::BeginTerm(taken) => Ok(self.begin_term(&taken)),
-            Command::AddWithConditions(add) => {
-                self.add(add.jobs, add.conditions, &[], &add.private_queues, changes)
-            }
-            Command::ClaimWithCapacity(with) => self.claim(&with.claim, &with.capacity, changes),
-            Command::CompleteWithConditions(with) => {
-                self.complete(with.complete, with.conditions, &[], changes)
-            }
-            Command::FireSchedule(fire) => self.fire_schedule(&fire, changes),
-            Command::EvictFinishedJobs(eviction) => Ok(self.evict_finished(eviction)),
-            Command::Restricted(within) => self.apply_restricted(*within, changes),
-            Command::AddUnique(unique) => {
-                let AddUnique { add, modes } = *unique;
-                self.add(add.jobs, add.conditions, &modes, &add.private_queues, changes)
-            }
-            Command::CompleteUnique(unique) => {
-                let CompleteUnique { with, modes } = *unique;
-                self.complete(with.complete, with.conditions, &modes, changes)
-            }
+            Command::Add(add) => self.add(AddJobs::plain(add.jobs)),
+            Command::AddWithConditions(add) => self.add(add.into()),
+            Command::AddUnique(add) => self.add((*add).into()),
+            Command::AddToExistingQueue(add) => self.add_to_existing_queue(*add),
+            Command::FireSchedule(fire) => self.fire_schedule(&fire),
+
+            Command::Claim(claim) => self.claim(&claim, &Capacity::new()),
+            Command::ClaimWithCapacity(claim) => self.claim(&claim.claim, &claim.capacity),
+            Command::Start(lease) => self.start(&lease),
+            Command::Heartbeat(heartbeat) => Ok(self.heartbeat(&heartbeat)),
+            Command::SetLease(set_lease) => self.set_lease(&set_lease),
+            Command::MarkAttempt(lease, mark) => self.mark_attempt(&lease, &mark),
             Command::PauseShare(pause) => self.pause_share_of_job(&pause),
             Command::PauseQueue(pause) => self.pause_queue_of_job(&pause),
-            Command::AddToExistingQueue(add) => self.add_to_existing_queue(*add, changes),
-            Command::SetLease(set) => self.set_lease(&set, changes),
-            Command::CancelByToken(cancel) => self.cancel_late(&cancel, changes),
-            Command::Save(save) => self.save(*save, changes),
-            Command::Wait(wait) => self.wait(&wait, None, changes),
-            Command::WorkflowWait(with) => self.wait(&with.wait, Some(&with), changes),
-            Command::Signal(signal) => self.signal(*signal, None, changes),
-            Command::SignalWithDigest { signal, digest } => {
-                self.signal(*signal, Some(digest), changes)
+
+            Command::Complete(complete) => self.complete(complete.into()),
+            Command::CompleteWithConditions(complete) => self.complete((*complete).into()),
+            Command::CompleteUnique(complete) => self.complete((*complete).into()),
+            Command::Fail(fail) => self.fail(&fail),
+            Command::Release(release) => {
+                self.release(ReleaseWithDetails { release, reason: None, is_unstarted: false })
             }
-            Command::SendMessage(message) => self.send(*message, changes),
-            Command::Restart(restart) => self.restart(*restart, changes),
-            Command::MarkAttempt(lease, mark) => self.mark_attempt(&lease, &mark, changes),
+            Command::ReleaseWithDetails(release) => self.release(*release),
+            Command::Cancel(cancel) => self.cancel(&cancel),
+            Command::CancelByToken(cancel) => self.cancel_late(&cancel),
+
+            Command::Save(save) => self.save(*save),
+            Command::Wait(wait) => self.wait(&wait, None),
+            Command::WorkflowWait(wait) => self.wait(&wait.wait, Some(&wait)),
+            Command::Signal(signal) => self.signal(*signal, None),
+            Command::SignalWithDigest { signal, digest } => self.signal(*signal, Some(digest)),
+            Command::SendMessage(message) => self.send(*message),
+            Command::Restart(restart) => self.restart(*restart),
+            Command::AddChildren(page) => self.add_children(*page),
+            Command::Proceed(proceed) => self.proceed(&proceed),
+
+            Command::Operate(operation) => self.operate(&operation, None),
+            Command::OperateIf(operation, precondition) => {
+                self.operate(&operation, Some(precondition))
+            }
+            Command::Restricted(restricted) => self.apply_restricted(*restricted),
             Command::Announce(announcement) => Ok(self.announce(&announcement)),
-            Command::AddChildren(page) => self.add_children(*page, changes),
+            Command::WorkerDown(down) => self.worker_down(&down),
+
+            Command::SwitchVersion(version) => Ok(self.switch_to(version)),
+            Command::BeginTerm(term) => Ok(self.begin_term(&term)),
+            Command::EvictFinishedJobs(eviction) => Ok(self.evict_finished(eviction)),
             Command::EvictRows(set) => Ok(self.evict_rows(set)),
-            Command::Proceed(proceed) => self.proceed(&proceed, changes),
+            Command::SetShortage(has_shortage) => {
+                self.has_shortage = has_shortage;
+                Ok(CommandReply::ShortageSet)
+            }
         }
     }
 
     /// Changes a job's state, updates the indexes, raises the revision and reports the change. All state changes of jobs must
     /// go through this function, except for clearing.
-    pub(crate) fn transition(
-        &mut self,
-        number: JobNumber,
-        changes: &mut Vec<Change>,
-        edit: impl FnOnce(&mut Job),
-    ) {
+    pub(crate) fn transition(&mut self, number: JobNumber, edit: impl FnOnce(&mut Job)) {
         self.rev.0 += 1;
-        self.edit_phase(number, changes, edit);
+        self.edit_phase(number, edit);
     }
 
     /// Like [`State::transition`], but keeps the revision. For clearing a job, because the purge has already cancelled it.
-    pub(crate) fn edit_phase(
-        &mut self,
-        number: JobNumber,
-        changes: &mut Vec<Change>,
-        edit: impl FnOnce(&mut Job),
-    ) {
+    pub(crate) fn edit_phase(&mut self, number: JobNumber, edit: impl FnOnce(&mut Job)) {
         let job = job_for_edit(&mut self.jobs, number);
         let Indexes { limited_queues, counts, .. } = &*self.indexes;
-        let limited = limited_queues.on_grants.get(&job.attributes.queue);
-        let limited = limited.map(|queue| (queue.clone(), counts.get(queue).leased()));
-        let heads_before = job.group().map(|_| self.indexes.groups.heads(job));
+        let limited_queue = limited_queues.on_grants.get(&job.attributes.queue);
+        let leased_before = limited_queue.map(|queue| (queue.clone(), counts.get(queue).leased()));
+        let heads_before = job.group().is_some().then(|| self.indexes.groups.heads(job));
         let before = self.indexes.before(job);
-        // The worker whose capacity the job uses, if the job has needs.
-        let taker = job.needs().and_then(|_| job.holder().cloned());
+        // Only a job with needs uses its worker's capacity.
+        let capacity_user = if job.needs().is_some() { job.holder().cloned() } else { None };
+
         edit(job);
         if self.version >= Version::EIGHTH {
             job.record_times(&before.phase, self.wall);
@@ -404,41 +393,47 @@ impl State {
         if may_end_stop && let Some(stop) = self.stops.get(&number) {
             job.drop_backoff_of(stop);
         }
+
         self.indexes.follow(&before, job);
-        let freed = taker.filter(|_| job.lease().is_none());
+        if let Some(transitions) = &mut self.effects.transitions {
+            transitions.push(Transition::from_change(&before.phase, job, self.rev));
+        }
+        self.effects.changes.extend(self.indexes.change_of(job));
+
+        // The steps below need the whole state, so they can't borrow the job.
         let is_leased = job.lease().is_some();
         let is_completed = job.state() == JobState::Completed;
         let concerns_family = !self.families.is_empty()
             && before.phase.state().is_terminal() != job.state().is_terminal();
-        let share = job.share_in_queue().filter(|_| before.was_leased() != is_leased);
-        if let Some(watched) = &mut self.transitions {
-            watched.push(Transition::from_change(&before.phase, job, self.rev));
-        }
-        changes.extend(self.indexes.change_of(job));
-        if let Some(before) = heads_before {
+        let share = job.share_in_queue();
+
+        if let Some(heads_before) = heads_before {
             let heads = self.indexes.groups.heads(job);
             if concerns_family {
                 self.record_cancelled_parent(number);
             }
-            self.update_group_heads(before, heads, changes);
+            self.update_group_heads(heads_before, heads);
         }
-        if let Some(share) = share {
-            self.on_share_leased(&share, !is_leased, changes);
+        if before.was_leased() != is_leased
+            && let Some(share) = share
+        {
+            self.on_share_leased(&share, !is_leased);
         }
-        if let Some((queue, leased_before)) = limited {
-            self.on_leased(&queue, leased_before, changes);
+        if let Some((queue, leased_before)) = leased_before {
+            self.on_leased(&queue, leased_before);
         }
-        if let Some(worker) = freed {
+        if !is_leased && let Some(worker) = capacity_user {
             if self.indexes.loads.get(&worker).is_none() {
                 self.indexes.ready.reservations.record_free(&worker, self.clock);
             }
-            changes.push(Change::Freed { worker });
+            self.effects.changes.push(Change::Freed { worker });
         }
+
         if may_end_stop {
             self.clear_stop(number);
         }
         if concerns_family {
-            self.update_family(number, changes);
+            self.update_family(number);
         }
         if is_completed {
             self.jobs.record_completed(number);
@@ -446,12 +441,7 @@ impl State {
     }
 
     /// Makes the former heads of a group's lines unready, and the present ones ready if they waited only for their group.
-    pub(crate) fn update_group_heads(
-        &mut self,
-        before: FifoHeads,
-        heads: FifoHeads,
-        changes: &mut Vec<Change>,
-    ) {
+    pub(crate) fn update_group_heads(&mut self, before: FifoHeads, heads: FifoHeads) {
         let job_of =
             |number| self.jobs.get(number).expect("indexes contain only jobs of the state");
         let former = before.into_iter().zip(heads).filter(|(before, head)| before != head);
@@ -460,7 +450,7 @@ impl State {
         }
         for job in heads.into_iter().flatten().map(job_of) {
             if self.indexes.is_ready(&job) && self.indexes.ready.insert(&job) {
-                changes.extend(self.indexes.change_of(&job));
+                self.effects.changes.extend(self.indexes.change_of(&job));
             }
         }
     }
@@ -474,25 +464,23 @@ impl State {
     }
 
     /// Edits the attributes of a job that no worker holds. The job keeps its state, and its position among jobs of the same age.
-    pub(crate) fn edit_attributes(
-        &mut self,
-        number: JobNumber,
-        changes: &mut Vec<Change>,
-        edit: impl FnOnce(&mut Job),
-    ) {
+    pub(crate) fn edit_attributes(&mut self, number: JobNumber, edit: impl FnOnce(&mut Job)) {
         let Self { jobs, indexes, .. } = self;
         let job = job_for_edit(jobs, number);
         indexes.remove_for_edit(job);
-        let (queue, left) = (job.attributes.queue.clone(), indexes.groups.heads(job));
+        let old_queue = job.attributes.queue.clone();
+        let old_line_heads = indexes.groups.heads(job);
         let was_marked = job.marks().dead_letter_of.is_some();
+
         edit(job);
-        let met = indexes.groups.heads(job);
+        let new_line_heads = indexes.groups.heads(job);
         indexes.reinsert(job);
+
         // A job changes lines when it moves to another queue, or gets the mark of a dead letter.
-        if job.attributes.queue != queue || job.marks().dead_letter_of.is_some() != was_marked {
+        if job.attributes.queue != old_queue || job.marks().dead_letter_of.is_some() != was_marked {
             let heads = indexes.groups.heads(job);
-            self.update_group_heads(met, heads, changes);
-            self.update_group_heads(left, left, changes);
+            self.update_group_heads(new_line_heads, heads);
+            self.update_group_heads(old_line_heads, old_line_heads);
         }
     }
 
@@ -507,7 +495,9 @@ impl State {
     /// Edits the holds of a job. Its saved values decide whether it has started, and count in its size as a dead letter.
     pub(crate) fn edit_holds(&mut self, number: JobNumber, edit: impl FnOnce(&mut JobHolds)) {
         let job = job_for_edit(&mut self.jobs, number);
-        let (times, stage) = (JobDeadlines::from_job(job), job.stage());
+        let times = JobDeadlines::from_job(job);
+        let stage = job.stage();
+
         self.indexes.remove_size(job);
         job.edit_holds(edit);
         self.indexes.add_size(job);
@@ -564,8 +554,8 @@ impl Indexes {
     pub(crate) fn change_of(&self, job: &Job) -> Option<Change> {
         match job.phase {
             Phase::Pending | Phase::PendingSince(_) if self.is_ready(job) => {
-                let (queue, work_type) =
-                    (job.attributes.queue.clone(), job.attributes.work_type.clone());
+                let queue = job.attributes.queue.clone();
+                let work_type = job.attributes.work_type.clone();
                 let is_private = self.ready.is_private(&queue);
                 Some(match job.needs() {
                     None if !is_private => Change::Ready { queue, work_type },

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{CallEffect, Change, CommandReply, MAX_ATTEMPTS_DEFAULT, RATE_MAX, State};
+use crate::{CallEffect, CommandReply, MAX_ATTEMPTS_DEFAULT, RATE_MAX, State};
 
 /// The newest version of the rules that this build knows. Raise it whenever the rules reply to any command differently, keep
 /// other data or know another command. A state follows the version that its log has switched to, so every build keeps all
@@ -107,11 +107,7 @@ impl State {
     }
 
     /// Follows a version from the next command on. Does nothing if the state already follows it or a later one.
-    pub(crate) fn switch_to(
-        &mut self,
-        version: Version,
-        changes: &mut Vec<Change>,
-    ) -> CommandReply {
+    pub(crate) fn switch_to(&mut self, version: Version) -> CommandReply {
         let reaches_tenth = self.version < Version::TENTH && version >= Version::TENTH;
         let effect = if version > self.version { CallEffect::First } else { CallEffect::Duplicate };
         if self.version < Version::SEVENTH && version >= Version::SEVENTH {
@@ -124,7 +120,7 @@ impl State {
         if reaches_tenth {
             self.dead_letters.bounds.lift_first_limits();
             self.convert_rate_windows();
-            self.wake_jobs_with_messages(changes);
+            self.wake_jobs_with_messages();
         }
         CommandReply::Switched(effect)
     }

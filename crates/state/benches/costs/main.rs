@@ -173,7 +173,7 @@ fn compare(accepts: bool) -> Result<(), String> {
 }
 
 fn baseline() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("crates/state/benches/costs/baseline.txt")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("benches/costs/baseline.txt")
 }
 
 /// A line of the baseline; none if it is a comment.

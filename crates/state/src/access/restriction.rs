@@ -8,11 +8,11 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::{
     Add, AddChildren, AddToExistingQueue, AddUnique, AddWithConditions, Announcement, AttemptMark,
-    Cancel, CancelByToken, Change, Command, CommandReply, Complete, CompleteUnique,
-    CompleteWithConditions, Fail, Heartbeat, JobId, LeaseRef, NewJob, Operation, PauseShare,
-    Precondition, Proceed, QueueName, QueuePattern, Rejection, Release, ReleaseWithDetails,
-    Restart, Save, SendMessage, SetLease, Signal, State, Wait, WorkerId, WorkflowWait,
-    model::chain, state::FoundJobOrTombstone,
+    Cancel, CancelByToken, Command, CommandReply, Complete, CompleteUnique, CompleteWithConditions,
+    Fail, Heartbeat, JobId, LeaseRef, NewJob, Operation, PauseShare, Precondition, Proceed,
+    QueueName, QueuePattern, Rejection, Release, ReleaseWithDetails, Restart, Save, SendMessage,
+    SetLease, Signal, State, Wait, WorkerId, WorkflowWait, model::chain,
+    state::FoundJobOrTombstone,
 };
 
 /// The queues that a token is limited to.
@@ -67,10 +67,9 @@ impl State {
     pub(crate) fn apply_restricted(
         &mut self,
         within: RestrictedCommand,
-        changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
         self.restriction = Some(within.restriction);
-        let mut result = self.apply_command(within.command, changes);
+        let mut result = self.apply_command(within.command);
         // The first `complete` with this fencing token may have come from a token for all queues.
         if let (Some(restriction), Ok(CommandReply::Completed { follow_ups, .. })) =
             (self.restriction.take(), &mut result)

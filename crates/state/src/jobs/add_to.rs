@@ -1,10 +1,8 @@
 //! Adds a job to a queue that must exist, unless an add with the same key came shortly before (guarantees, S30).
 
-use std::collections::BTreeSet;
-
 use crate::{
-    AddToExistingQueue, AddedJob, CallEffect, Change, CommandReply, JobId, MergedAdd, MergedId,
-    Rejection, State, state::FoundJobOrTombstone,
+    AddToExistingQueue, AddedJob, CallEffect, CommandReply, JobId, MergedAdd, MergedId, Rejection,
+    State, jobs::enqueue::AddJobs, state::FoundJobOrTombstone,
 };
 
 impl AddToExistingQueue {
@@ -17,7 +15,6 @@ impl State {
     pub(crate) fn add_to_existing_queue(
         &mut self,
         add: AddToExistingQueue,
-        changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
         self.check_job_restriction(0, &add.job)?;
         if let Some(reply) = self.reply_for_add_key(&add) {
@@ -26,9 +23,11 @@ impl State {
         self.existing_queue(&add.job.queue)?;
         let key = add.remembered_as();
         let conditions = if add.conditions.is_empty() { Vec::new() } else { vec![add.conditions] };
-        let checked = self.validate_jobs(vec![add.job], conditions, &[])?.into_local();
-        let mut added = self.add_validated(checked, &[], &BTreeSet::new(), changes)?;
-        let added = added.pop().expect("one answer a job");
+        let validated = self
+            .validate_jobs(AddJobs { conditions, ..AddJobs::plain(vec![add.job]) })?
+            .into_local();
+        let mut added = self.add_validated(validated)?;
+        let added = added.pop().expect("one reply per job");
         let reply = self.added_to_reply(&added.id, added.effect);
         if let (Some(key), CommandReply::AddedTo { number: Some(number), .. }) = (key, &reply) {
             let merged = MergedAdd {

@@ -1,8 +1,8 @@
 //! Bulk actions: one action on many jobs. A node has found the jobs on its replica; the rules check each job again.
 
 use crate::{
-    BulkAction, BulkCommand, CallEffect, Cancel, Change, CommandReply, Dependencies, JobId,
-    JobNumber, QueueRestriction, RETRY_MAX, Rejection, State, jobs::changes::can_apply,
+    BulkAction, BulkCommand, CallEffect, Cancel, CommandReply, Dependencies, JobId, JobNumber,
+    QueueRestriction, RETRY_MAX, Rejection, State, jobs::changes::can_apply,
 };
 
 impl State {
@@ -10,7 +10,6 @@ impl State {
         &mut self,
         on: &BulkCommand,
         restriction: Option<&QueueRestriction>,
-        changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
         if on.jobs.len() > RETRY_MAX as usize {
             let reason = format!("must be at most {RETRY_MAX}").into();
@@ -19,7 +18,7 @@ impl State {
         let (mut count, mut stopped, mut next) = (0, None, on.next);
         for number in &on.jobs {
             let Some(id) = self.job_to_act_on(on, restriction, *number) else { continue };
-            match self.apply_bulk_action(&id, on, changes) {
+            match self.apply_bulk_action(&id, on) {
                 Ok(()) => count += 1,
                 Err(Rejection::Full { reason, .. }) => {
                     (stopped, next) = (Some(reason), Some(before(*number)));
@@ -50,21 +49,14 @@ impl State {
         (is_valid && !is_unsafe).then(|| job.id.clone())
     }
 
-    fn apply_bulk_action(
-        &mut self,
-        id: &JobId,
-        on: &BulkCommand,
-        changes: &mut Vec<Change>,
-    ) -> Result<(), Rejection> {
+    fn apply_bulk_action(&mut self, id: &JobId, on: &BulkCommand) -> Result<(), Rejection> {
         match &on.action {
-            BulkAction::Retry => self.retry_job(id, Dependencies::Await, changes),
-            BulkAction::RetryIgnoringDependencies => {
-                self.retry_job(id, Dependencies::Ignore, changes)
-            }
-            BulkAction::MoveBack => self.move_back(id, on.by.as_ref(), changes),
-            BulkAction::Cancel => self.cancel(&Cancel { job: id.clone() }, changes),
-            BulkAction::Discard => self.discard_job(id, changes),
-            BulkAction::Change(change) => self.change_job(id, change, on.by.as_ref(), changes),
+            BulkAction::Retry => self.retry_job(id, Dependencies::Await),
+            BulkAction::RetryIgnoringDependencies => self.retry_job(id, Dependencies::Ignore),
+            BulkAction::MoveBack => self.move_back(id, on.by.as_ref()),
+            BulkAction::Cancel => self.cancel(&Cancel { job: id.clone() }),
+            BulkAction::Discard => self.discard_job(id),
+            BulkAction::Change(change) => self.change_job(id, change, on.by.as_ref()),
         }
         .map(drop)
     }

@@ -6,7 +6,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Change, ClockMs, JobId, JobNumber, JobState, LeaseRef, SetId, State, Token, Version,
+    ClockMs, JobId, JobNumber, JobState, LeaseRef, SetId, State, Token, Version,
     index::{group::FifoKey, indexes::Indexes},
     model::lease::Lease,
     read::weight::EstimateFootprint,
@@ -130,11 +130,11 @@ impl State {
     }
 
     /// Releases the lines of one cancelled parent. No sweep may still cancel jobs. `false` if there is no such parent.
-    pub(super) fn release_cancelled_parent(&mut self, changes: &mut Vec<Change>) -> bool {
+    pub(super) fn release_cancelled_parent(&mut self) -> bool {
         let Some(parent) = self.cancelled_parents.remove_min() else { return false };
         self.rev.0 += 1;
         self.indexes.leave_cancelled_parent(&parent);
-        self.resume_lines(&parent.lines, changes);
+        self.resume_lines(&parent.lines);
         true
     }
 
@@ -148,10 +148,10 @@ impl State {
     }
 
     /// Makes the heads of these lines ready, unless they still wait for something.
-    fn resume_lines(&mut self, lines: &[FifoKey], changes: &mut Vec<Change>) {
+    fn resume_lines(&mut self, lines: &[FifoKey]) {
         for line in lines {
             let head = self.indexes.groups.head_of(line);
-            self.update_group_heads([None, None], [head, None], changes);
+            self.update_group_heads([None, None], [head, None]);
         }
     }
 
@@ -186,13 +186,9 @@ impl State {
 
     /// A report shows that the handler has ended, although the report itself is rejected.
     #[inline]
-    pub(super) fn handle_cancelled_run_report(
-        &mut self,
-        lease: &LeaseRef,
-        changes: &mut Vec<Change>,
-    ) {
+    pub(super) fn handle_cancelled_run_report(&mut self, lease: &LeaseRef) {
         if !self.cancelled_runs.is_empty() && self.is_cancelled_run(lease) {
-            self.end_cancelled_run(lease.token, changes);
+            self.end_cancelled_run(lease.token);
         }
     }
 
@@ -202,14 +198,14 @@ impl State {
     }
 
     /// Ends a cancelled run whose lease is over. `false` if there is none.
-    pub(super) fn expire_cancelled_run(&mut self, changes: &mut Vec<Change>) -> bool {
+    pub(super) fn expire_cancelled_run(&mut self) -> bool {
         let due = self.indexes.cancelled_run_ends.first().filter(|(end, _)| *end <= self.clock);
         let Some(&(_, token)) = due else { return false };
-        self.end_cancelled_run(token, changes);
+        self.end_cancelled_run(token);
         true
     }
 
-    fn end_cancelled_run(&mut self, token: Token, changes: &mut Vec<Change>) {
+    fn end_cancelled_run(&mut self, token: Token) {
         let Some(run) = self.cancelled_runs.remove(&token) else { return };
         self.rev.0 += 1;
         self.indexes.leave_cancelled_run(&run);
@@ -223,7 +219,7 @@ impl State {
             }
         }
 
-        self.resume_lines(&run.lines, changes);
+        self.resume_lines(&run.lines);
     }
 
     /// Whether a parent must not read the outcome of this set yet, because a descendant may still run.

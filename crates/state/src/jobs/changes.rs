@@ -5,9 +5,9 @@ use std::{collections::BTreeMap, sync::Arc};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    BulkAction, CallEffect, Change, CommandReply, Delay, JobChange, JobId, JobMarks, JobNumber,
-    JobState, NEEDS_A_QUEUE_MAX, PRIORITY_MAX, QueueName, Rejection, SavedRefusal, State, TAGS_MAX,
-    Version, WallMs,
+    BulkAction, CallEffect, CommandReply, Delay, JobChange, JobId, JobMarks, JobNumber, JobState,
+    NEEDS_A_QUEUE_MAX, PRIORITY_MAX, QueueName, Rejection, SavedRefusal, State, TAGS_MAX, Version,
+    WallMs,
     jobs::dead_letter_moves::{MOVED_BY, can_move_back},
     model::{
         attributes::SharedAttributes,
@@ -53,7 +53,6 @@ impl State {
         id: &JobId,
         change: &JobChange,
         by: Option<&Arc<str>>,
-        changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
         let Some(FoundJobOrTombstone::Job(job)) = self.find(id) else {
             return Err(Rejection::JobNotFound { job: id.clone() });
@@ -61,7 +60,7 @@ impl State {
         self.check_change(&job, change)?;
         let number = job.number;
         drop(job);
-        self.edit_job(number, change, by, changes);
+        self.edit_job(number, change, by);
         Ok(CommandReply::JobChanged(CallEffect::First))
     }
 
@@ -71,11 +70,10 @@ impl State {
         number: JobNumber,
         change: &JobChange,
         by: Option<&Arc<str>>,
-        changes: &mut Vec<Change>,
     ) {
         let has_marks = self.version >= Version::SEVENTH;
         // A purged job has ended. After it's cleared, it can be changed like any job that has ended.
-        self.clear(number, changes);
+        self.clear(number);
         // With this name, a user's move would look like that of a dead letter.
         let by = by.filter(|by| !has_marks || &***by != MOVED_BY);
         let Some(edit) = self.edit_of(number, change, by) else { return };
@@ -91,7 +89,6 @@ impl State {
             number,
             change,
             if restarts { JobMarks::default() } else { marks },
-            changes,
             |job| {
                 job.add_edit(edit);
                 if restarts {
@@ -100,13 +97,13 @@ impl State {
             },
         );
         if ends_backoff {
-            self.transition(number, changes, |job| job.phase = Phase::Pending);
+            self.transition(number, |job| job.phase = Phase::Pending);
         }
         if moves || change.delay.is_some() {
             self.restart_age(number);
         }
         if restarts {
-            self.reopen_sets(number, changes);
+            self.reopen_sets(number);
         }
     }
 
@@ -181,7 +178,6 @@ impl State {
         number: JobNumber,
         change: &JobChange,
         marks: JobMarks,
-        changes: &mut Vec<Change>,
         more: impl FnOnce(&mut Job),
     ) {
         let job = self.job_by_number(number);
@@ -213,7 +209,7 @@ impl State {
         }
         let payload = change.payload.as_ref().map(|payload| payload.bytes.clone());
         let payload = payload.map(|payload| self.store_payload(payload));
-        self.edit_attributes(number, changes, |job| {
+        self.edit_attributes(number, |job| {
             job.attributes = attributes;
             if let Some(payload) = payload {
                 job.payload = payload;
@@ -237,13 +233,13 @@ impl State {
         self.rev.0 += 1;
         let job = self.job_by_number(number);
         if change.delay.is_none() && !job.state().is_terminal() {
-            changes.extend(self.indexes.change_of(&job));
+            self.effects.changes.extend(self.indexes.change_of(&job));
         }
-        self.restart_delay(number, change, changes);
+        self.restart_delay(number, change);
     }
 
     /// Restarts the job's delay from now, if the change includes a delay.
-    fn restart_delay(&mut self, number: JobNumber, change: &JobChange, changes: &mut Vec<Change>) {
+    fn restart_delay(&mut self, number: JobNumber, change: &JobChange) {
         let Some(delay) = change.delay else { return };
         if self.job_by_number(number).has_step_to_retry() {
             self.end_step_backoffs(number);
@@ -256,7 +252,7 @@ impl State {
             };
             self.edit_deadline(number, |job| job.phase = Phase::Blocked(wake));
         } else {
-            self.transition(number, changes, |job| job.phase = phase);
+            self.transition(number, |job| job.phase = phase);
         }
     }
 }

@@ -8,7 +8,7 @@ mod sweeps;
 use bytes::Bytes;
 
 use crate::{
-    AttemptEnd, CHILD_ERROR_BYTES, Change, ChildRow, Job, JobNumber, JobState, Rejection,
+    AttemptEnd, CHILD_ERROR_BYTES, ChildRow, Job, JobNumber, JobState, Rejection,
     SET_RESULT_BYTES_MAX, SavedRefusal, SetId, State, StepName, Version, WaitStatus,
     jobs::shortage::SHORT_ERROR_BYTES,
     model::{
@@ -45,9 +45,9 @@ impl State {
 
     /// Updates the row and the sets of a job that has just finished or been retried.
     #[cold]
-    pub(crate) fn update_family(&mut self, number: JobNumber, changes: &mut Vec<Change>) {
+    pub(crate) fn update_family(&mut self, number: JobNumber) {
         if let Some(key) = self.indexes.children.rows.get(&number) {
-            self.follow_row(*key, number, changes);
+            self.follow_row(*key, number);
         }
         match self.job_by_number(number).state() {
             JobState::Cancelled | JobState::Expired => self.edit_sets(number, ChildSet::cancel),
@@ -56,7 +56,7 @@ impl State {
         }
     }
 
-    fn follow_row(&mut self, key: RowKey, child: JobNumber, changes: &mut Vec<Change>) {
+    fn follow_row(&mut self, key: RowKey, child: JobNumber) {
         let (job, Some(set)) = (self.job_by_number(child), self.child_set(key.0)) else { return };
         let end = if let Phase::Ended(ending) = job.phase { Some(ending.end_state) } else { None };
         if end.is_none() && set.is_dropped() {
@@ -94,12 +94,12 @@ impl State {
             is_first_or_last = set.counts.unfinished == u32::from(after.is_none());
         });
         if is_first_or_last {
-            self.settle_set(key.0, changes);
+            self.settle_set(key.0);
         }
     }
 
     /// Signals the wait of an unread set that is over, and takes the signal back if a child was retried.
-    fn settle_set(&mut self, id: SetId, changes: &mut Vec<Change>) {
+    fn settle_set(&mut self, id: SetId) {
         let Some(set) = self.child_set(id).filter(|set| !set.is_dropped() && !set.is_read) else {
             return;
         };
@@ -121,15 +121,15 @@ impl State {
                 .and_then(|attempt| attempt.ended.as_ref())
                 .is_some_and(|attempt_outcome| attempt_outcome.end == AttemptEnd::Released);
         if can_continue && self.version >= Version::NINTH && self.purged_as(&job).is_none() {
-            self.deliver(id.parent, true, changes, |_| {});
+            self.deliver(id.parent, true, |_| {});
         } else if is_signalled != wait.signal.is_some() {
-            self.deliver(id.parent, is_signalled && is_waiting && !is_batch, changes, |saved| {
+            self.deliver(id.parent, is_signalled && is_waiting && !is_batch, |saved| {
                 let position = saved.enter_wait(&name);
                 saved.waits[position].signal = is_signalled.then_some(0);
             });
         }
         if is_batch && is_waiting {
-            self.settle_batch(id, changes);
+            self.settle_batch(id);
         }
     }
 
@@ -204,7 +204,7 @@ impl State {
 
     /// Makes the sets unread that the job's last attempt left unhandled. All unread sets lose their deadlines, and if the job
     /// runs again, their unsuccessful children are retried.
-    pub(crate) fn reopen_sets(&mut self, parent: JobNumber, changes: &mut Vec<Change>) {
+    pub(crate) fn reopen_sets(&mut self, parent: JobNumber) {
         if !self.families.contains_key(&parent) {
             return;
         }
@@ -236,7 +236,7 @@ impl State {
             saved.waiting = is_batch.then_some(0);
         });
         if is_batch {
-            self.settle_batch(first, changes);
+            self.settle_batch(first);
         }
     }
 

@@ -6,9 +6,9 @@
 use std::sync::Arc;
 
 use crate::{
-    ATTEMPTS_UNLIMITED, CallEffect, Change, CommandReply, Delay, Dependencies, Edit, EditedField,
-    Job, JobChange, JobId, JobMarks, JobNumber, JobState, JobView, QueueName, Rejection, State,
-    Token, Version,
+    ATTEMPTS_UNLIMITED, CallEffect, CommandReply, Delay, Dependencies, Edit, EditedField, Job,
+    JobChange, JobId, JobMarks, JobNumber, JobState, JobView, QueueName, Rejection, State, Token,
+    Version,
     model::{attributes::SharedAttributes, job::AttemptFlags},
     queues::schedules,
     state::FoundJobOrTombstone,
@@ -80,14 +80,9 @@ impl State {
     }
 
     /// Moves a job that has just begun anew. The target's limits don't apply, because the job has nowhere else to go.
-    pub(crate) fn move_dead_letter(
-        &mut self,
-        number: JobNumber,
-        target: QueueName,
-        changes: &mut Vec<Change>,
-    ) {
+    pub(crate) fn move_dead_letter(&mut self, number: JobNumber, target: QueueName) {
         if self.version < Version::SEVENTH {
-            return self.move_without_mark(number, target, changes);
+            return self.move_without_mark(number, target);
         }
         self.clear_stop(number);
         let job = self.job_by_number(number);
@@ -105,22 +100,17 @@ impl State {
         let marks = JobMarks { dead_letter_of: Some(source), ..JobMarks::default() };
         let (change, is_short) =
             (JobChange { queue: Some(target), ..JobChange::default() }, self.has_shortage);
-        self.apply_change(number, &change, marks, changes, |job| {
+        self.apply_change(number, &change, marks, |job| {
             if !is_short {
                 job.add_edit(edit);
             }
         });
         self.restart_age(number);
-        self.reopen_sets(number, changes);
+        self.reopen_sets(number);
     }
 
     /// The move of version 6. It erases the settings that the mark now suspends.
-    fn move_without_mark(
-        &mut self,
-        number: JobNumber,
-        target: QueueName,
-        changes: &mut Vec<Change>,
-    ) {
+    fn move_without_mark(&mut self, number: JobNumber, target: QueueName) {
         let too_old_at = self.too_old_at(self.queues.get(&target), Delay::None);
         if too_old_at.is_some() {
             let former = Arc::clone(&self.job_by_number(number).attributes);
@@ -134,7 +124,7 @@ impl State {
             change.tags.insert(schedules::TAG.to_owned(), None);
         }
         let Some(edit) = self.edit_of(number, &change, Some(&MOVED_BY.into())) else { return };
-        self.apply_change(number, &change, JobMarks::default(), changes, |job| {
+        self.apply_change(number, &change, JobMarks::default(), |job| {
             job.add_edit(edit);
             job.expire_at(too_old_at);
             let is_local = job.attributes.is_local;
@@ -179,18 +169,12 @@ impl State {
         &mut self,
         id: &JobId,
         by: Option<&Arc<str>>,
-        changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
         let (number, state, source) = self.check_move_back(id)?;
-        self.edit_job(
-            number,
-            &JobChange { queue: Some(source), ..JobChange::default() },
-            by,
-            changes,
-        );
+        self.edit_job(number, &JobChange { queue: Some(source), ..JobChange::default() }, by);
         if state.is_terminal() {
             self.mark(number, |marks| marks.is_moved_out = true);
-            self.requeue(number, Dependencies::Await, changes);
+            self.requeue(number, Dependencies::Await);
         }
         Ok(CommandReply::JobChanged(CallEffect::First))
     }

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
-    Change, JobId, JobNumber, JobState, NewJob, OnDependencyFailure, State, Version,
+    JobId, JobNumber, JobState, NewJob, OnDependencyFailure, State, Version,
     model::{
         conditions::DependencyStatus,
         job::{EndState, Job, Phase, WakeTime},
@@ -298,12 +298,12 @@ impl State {
     }
 
     /// Updates one job that waits for a dependency that has ended. `false` if there is none.
-    pub(crate) fn settle_dependent(&mut self, changes: &mut Vec<Change>) -> bool {
-        self.resolve_next_dependent(self.indexes.dependents.next(), changes)
+    pub(crate) fn settle_dependent(&mut self) -> bool {
+        self.resolve_next_dependent(self.indexes.dependents.next())
     }
 
     /// The same while children are being cancelled, which only the callbacks of unsuccessful jobs must wait for.
-    pub(crate) fn settle_beside_cancel(&mut self, changes: &mut Vec<Change>) -> bool {
+    pub(crate) fn settle_beside_cancel(&mut self) -> bool {
         if self.version < Version::NINTH || self.indexes.children.cancelling.is_empty() {
             return false;
         }
@@ -312,17 +312,12 @@ impl State {
         let found = ended.find(|id| self.state_of_dependency(id) == Some(JobState::Completed));
         self.resolve_next_dependent(
             found.and_then(|id| Some((id.clone(), waiters.first_waiting_for(id)?))),
-            changes,
         )
     }
 
-    fn resolve_next_dependent(
-        &mut self,
-        next: Option<(JobId, JobNumber)>,
-        changes: &mut Vec<Change>,
-    ) -> bool {
+    fn resolve_next_dependent(&mut self, next: Option<(JobId, JobNumber)>) -> bool {
         let Some((dependency, number)) = next else { return false };
-        if self.clear(number, changes) {
+        if self.clear(number) {
             return true; // A purged job no longer waits for anything.
         }
         let ended_as = self.state_of_dependency(&dependency).unwrap_or(JobState::Failed);
@@ -330,7 +325,7 @@ impl State {
         match status_after(&job, &dependency, ended_as) {
             DependencyStatus::Failed(reason) => {
                 let failed = self.ended_phase(EndState::Failed);
-                self.transition(number, changes, |job| {
+                self.transition(number, |job| {
                     job.output_mut().failure = Some(reason.into());
                     job.phase = failed;
                 });
@@ -345,7 +340,7 @@ impl State {
             }
             DependencyStatus::Met => {
                 let freed = self.phase_after_dependencies(&job);
-                self.transition(number, changes, |job| {
+                self.transition(number, |job| {
                     job.clear_unmet_dependencies();
                     job.phase = freed;
                 });

@@ -43,66 +43,79 @@ impl State {
         &mut self,
         claim: &Claim,
         capacity: &Capacity,
-        changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
         self.check_session(claim)?;
         if let Some(repeated) = self.repeat_of(claim)? {
             return Ok(CommandReply::Claimed(repeated));
         }
+
         self.begin_session(claim);
         if self.is_draining(&claim.worker) {
             return Ok(CommandReply::Claimed(Vec::new()));
         }
-        let arguments = chain::claim_hash(claim);
-        let (mut granted, mut search) = (Vec::new(), ClaimSearch::default());
-        let (mut bytes, mut comparisons, mut closed) = (0, 0, 0);
-        while granted.len() < claim.max.min(CLAIM_MAX) as usize
-            && closed < self.limits.steps_max.max(1)
-        {
+
+        let granted = self.grant_jobs(claim, capacity);
+        self.indexes.ready.end_claim();
+        if !granted.is_empty() {
+            self.record_claim(claim);
+        }
+        Ok(CommandReply::Claimed(granted))
+    }
+
+    /// Grants jobs in their order, until the claim has enough or reaches a limit on its work or bytes.
+    fn grant_jobs(&mut self, claim: &Claim, capacity: &Capacity) -> Vec<ClaimedJob> {
+        let claim_hash = chain::claim_hash(claim);
+        let jobs_max = claim.max.min(CLAIM_MAX) as usize;
+        let mut granted = Vec::new();
+        let mut search = ClaimSearch::default();
+        let mut bytes = 0;
+        let mut comparisons = 0;
+        let mut rate_limited = 0;
+
+        while granted.len() < jobs_max && rate_limited < self.limits.steps_max.max(1) {
             let Some(next) = self.next_for(claim, capacity, &mut search) else { break };
-            if !self.rate_changes.is_empty() && self.is_above_new_rate(next.number()) {
-                closed += 1;
-                continue;
-            }
-            if self.waits_for_rate(next.number()) {
-                closed += 1;
+            let number = next.number();
+
+            // Both checks close the job's queue or share, so the next search finds another job.
+            let is_above_new_rate = !self.rate_changes.is_empty() && self.is_above_new_rate(number);
+            if is_above_new_rate || self.waits_for_rate(number) {
+                rate_limited += 1;
                 continue;
             }
             if self.version >= Version::SEVENTH && claim.max > 1 {
-                bytes += self.job_by_number(next.number()).claim_bytes();
-                if !granted.is_empty()
-                    && (bytes > CLAIM_BYTES_MAX || comparisons >= COMPARISONS_MAX)
-                {
+                bytes += self.job_by_number(number).claim_bytes();
+                let is_over_limit = bytes > CLAIM_BYTES_MAX || comparisons >= COMPARISONS_MAX;
+                if is_over_limit && !granted.is_empty() {
                     break;
                 }
             }
             if self.reserves(claim, capacity, next) {
                 break;
             }
-            let grant = self.grant(next.number(), claim, arguments, changes);
+
+            let grant = self.grant(number, claim, claim_hash);
             if self.indexes.ready.has_shares() {
-                let served = self.jobs.get(next.number()).expect("the job was just leased");
-                self.indexes.ready.record_served(&served, &claim.work_types, !capacity.is_empty());
+                let job = self.jobs.get(number).expect("the job was just leased");
+                self.indexes.ready.record_served(&job, &claim.work_types, !capacity.is_empty());
             }
             if !capacity.is_empty() {
                 comparisons += self.restart_search(claim, &grant.queue, &mut search);
-            } else if self.indexes.loads.len() > 0 && self.job_by_number(next.number()).is_suspect()
-            {
+            } else if self.indexes.loads.len() > 0 && self.job_by_number(number).is_suspect() {
                 // The search may remember the suspects of other queues.
                 search = ClaimSearch::default();
             }
-            let is_sixth = self.version == Version::SIXTH;
-            bytes += if is_sixth { grant.tags.bytes() } else { 0 };
+
+            // Version 6 limits only the bytes of the tags, and checks them after the grant.
+            let limits_tags = self.version == Version::SIXTH;
+            if limits_tags {
+                bytes += grant.tags.bytes();
+            }
             granted.push(ClaimedJob::Granted(grant));
-            if is_sixth && bytes >= TAG_BYTES_MAX {
+            if limits_tags && bytes >= TAG_BYTES_MAX {
                 break;
             }
         }
-        self.indexes.ready.end_claim();
-        if !granted.is_empty() {
-            self.record_claim(claim);
-        }
-        Ok(CommandReply::Claimed(granted))
+        granted
     }
 
     /// Prepares the next search of a worker with a capacity, which a grant may have reduced. Returns the search's comparisons.
@@ -118,46 +131,43 @@ impl State {
         distinct_needs.len() + ready.sharing().len()
     }
 
-    fn grant(
-        &mut self,
-        number: JobNumber,
-        claim: &Claim,
-        claim_hash: u64,
-        changes: &mut Vec<Change>,
-    ) -> Grant {
+    fn grant(&mut self, number: JobNumber, claim: &Claim, claim_hash: u64) -> Grant {
         let token = Token(self.rev.0 + 1); // the revision after the transition
         self.count_grant(number, token);
         if self.indexes.ready.has_shares() {
             self.count_share_grant(number, token);
         }
-        let (clock, wall, version) = (self.clock, self.wall, self.version);
-        let (mut forgotten, mut grant, mut is_plain) = (None, None, true);
-        self.transition(number, changes, |job| {
+
+        let Self { clock, wall, version, .. } = *self;
+        let mut forgotten_attempt = None;
+        let mut grant = None;
+        let mut is_plain = true;
+        self.transition(number, |job| {
             job.attempts_used += 1;
-            forgotten = job.push_attempt(
-                Attempt {
-                    number: job.attempts_used,
-                    token,
-                    worker: claim.worker.clone(),
-                    request_id: claim.request_id.clone(),
-                    claim_hash,
-                    claimed_at: wall,
-                    flags: AttemptFlags::default(),
-                    ended: None,
-                },
-                version,
-            );
+            let attempt = Attempt {
+                number: job.attempts_used,
+                token,
+                worker: claim.worker.clone(),
+                request_id: claim.request_id.clone(),
+                claim_hash,
+                claimed_at: wall,
+                flags: AttemptFlags::default(),
+                ended: None,
+            };
+            forgotten_attempt = job.push_attempt(attempt, version);
+
             is_plain =
                 job.optional_fields.is_none() && job.attributes.marks.is_none() && !job.ages();
             if !is_plain && version >= Version::SEVENTH && job.dead_letter_of().is_some() {
                 job.flag_last_attempt(AttemptFlags::DEAD_LETTER);
             }
+
             let mut granted_ms = claim.lease_ms.map_or(job.attributes.lease_ms, lease::in_range);
-            if let Some(conditional) = job.conditions_mut()
-                && let Some(run_max_ms) = conditional.run_max_ms
+            if let Some(conditions) = job.conditions_mut()
+                && let Some(run_max_ms) = conditions.run_max_ms
             {
                 granted_ms = granted_ms.min(run_max_ms);
-                conditional.ends_by = Some(clock.after(run_max_ms));
+                conditions.ends_by = Some(clock.after(run_max_ms));
             }
             job.phase = Phase::Leased(Lease {
                 token,
@@ -168,11 +178,12 @@ impl State {
             });
             grant = job.lease().map(|lease| grant_of(job, lease, clock, version));
         });
-        if let Some(forgotten) = forgotten {
-            self.indexes.forget(number, &forgotten);
-        }
 
+        if let Some(attempt) = forgotten_attempt {
+            self.indexes.forget(number, &attempt);
+        }
         self.indexes.remember(number, token, claim);
+
         let mut grant = grant.expect("the job was just leased");
         if !is_plain {
             self.complete_grant(&mut grant, &self.job_by_number(number));
@@ -195,29 +206,31 @@ impl State {
 
     /// Reacts to a change in the number of leased jobs of a limited queue, which was `before`. Each freed slot is
     /// announced, even if others are free too, because a claim that was woken before may take only one job.
-    pub(crate) fn on_leased(&mut self, queue: &QueueName, before: u64, changes: &mut Vec<Change>) {
+    pub(crate) fn on_leased(&mut self, queue: &QueueName, before: u64) {
         let leased = self.indexes.counts.get(queue).leased();
         if leased != before {
             self.open_or_close(queue);
         }
+
         let has_max = |record: &QueueRecord| record.settings.max_leased.is_some();
         let is_limited = self.queues.get(queue).is_some_and(has_max);
         if leased >= before || !is_limited || !self.indexes.ready.is_open(queue) {
             return;
         }
+
         let kinds = || self.indexes.ready.kinds(queue);
         match kinds() {
-            Some(results)
+            Some(work_types)
                 if kinds().is_some_and(|mut kinds| kinds.nth(KINDS_REPORTED_MAX).is_none()) =>
             {
-                changes.extend(results.map(|work_type| Change::Ready {
+                self.effects.changes.extend(work_types.map(|work_type| Change::Ready {
                     queue: queue.clone(),
                     work_type: work_type.clone(),
                 }));
             }
             // The types alone don't tell which claims fit the jobs, or there are too many types.
             _ if self.indexes.ready.has_jobs(queue) => {
-                changes.push(Change::Opened { queue: queue.clone() });
+                self.effects.changes.push(Change::Opened { queue: queue.clone() });
             }
             _ => {}
         }

@@ -8,10 +8,11 @@ use std::{
 use thin_vec::ThinVec;
 
 use crate::{
-    ATTEMPTS_UNLIMITED, AddedJob, CallEffect, Change, Command, CommandReply, ConditionState,
-    Conditions, Delay, JobId, JobMarks, JobNumber, JobState, LEASE_MS_DEFAULT, LEASE_MS_MAX,
-    LEASE_MS_MIN, MAX_ATTEMPTS_MAX, NEEDS_A_QUEUE_MAX, Needs, NewJob, OnDuplicate, PRIORITY_MAX,
-    QueueName, QueueRestriction, Rejection, State, TAGS_MAX, Transition, Version, WallMs,
+    ATTEMPTS_UNLIMITED, AddUnique, AddWithConditions, AddedJob, CallEffect, Command, CommandReply,
+    ConditionState, Conditions, Delay, JobId, JobMarks, JobNumber, JobState, LEASE_MS_DEFAULT,
+    LEASE_MS_MAX, LEASE_MS_MIN, MAX_ATTEMPTS_MAX, NEEDS_A_QUEUE_MAX, Needs, NewJob, OnDuplicate,
+    PRIORITY_MAX, QueueName, QueueRestriction, Rejection, State, TAGS_MAX, Transition, Version,
+    WallMs,
     index::id_index,
     jobs::dependency::{self, InitialDependencyStatus},
     model::{
@@ -21,11 +22,21 @@ use crate::{
     },
 };
 
-/// A list of jobs that has passed all checks.
-pub(crate) struct ValidatedJobs {
-    jobs: Vec<NewJob>,
+/// The jobs of one add, in any of the log's variants.
+#[derive(Default)]
+pub(crate) struct AddJobs {
+    pub(crate) jobs: Vec<NewJob>,
     /// The conditions of the first jobs; the remaining jobs have none.
-    conditions: Vec<Conditions>,
+    pub(crate) conditions: Vec<Conditions>,
+    /// The modes of the first jobs; the remaining jobs aren't unique.
+    pub(crate) modes: Vec<Option<OnDuplicate>>,
+    /// The queues that are private if this add creates them.
+    pub(crate) private_queues: BTreeSet<QueueName>,
+}
+
+/// An add that has passed all checks.
+pub(crate) struct ValidatedJobs {
+    add: AddJobs,
     /// The content hash of each job; `None` for duplicates.
     content_hashes: Vec<Option<u64>>,
     /// See [`SharedAttributes::is_local`].
@@ -33,41 +44,34 @@ pub(crate) struct ValidatedJobs {
 }
 
 impl State {
-    pub(crate) fn add(
-        &mut self,
-        jobs: Vec<NewJob>,
-        conditions: Vec<Conditions>,
-        modes: &[Option<OnDuplicate>],
-        private: &BTreeSet<QueueName>,
-        changes: &mut Vec<Change>,
-    ) -> Result<CommandReply, Rejection> {
-        let checked = self.validate_jobs(jobs, conditions, modes)?;
-        self.add_validated(checked, modes, private, changes).map(CommandReply::Added)
+    pub(crate) fn add(&mut self, add: AddJobs) -> Result<CommandReply, Rejection> {
+        let validated = self.validate_jobs(add)?;
+        self.add_validated(validated).map(CommandReply::Added)
     }
 
     /// Adds jobs if their queues have capacity for them.
     #[inline]
     pub(crate) fn add_validated(
         &mut self,
-        checked: ValidatedJobs,
-        modes: &[Option<OnDuplicate>],
-        private: &BTreeSet<QueueName>,
-        changes: &mut Vec<Change>,
+        validated: ValidatedJobs,
     ) -> Result<Vec<AddedJob>, Rejection> {
         // Checked after idempotency, so that repeats get their reply even when the queue accepts no new jobs.
-        if checked.has_new() && !self.can_add_tombstones() {
+        if validated.has_new() && !self.can_add_tombstones() {
             return Err(self.tombstones_full_error());
         }
-        if !self.indexes.limited_queues.on_adds.is_empty() || !checked.conditions.is_empty() {
+
+        let AddJobs { conditions, modes, .. } = &validated.add;
+        if !self.indexes.limited_queues.on_adds.is_empty() || !conditions.is_empty() {
             let merges = if modes.is_empty() {
                 BTreeMap::new()
             } else {
-                self.predict_merges(checked.new_jobs(), modes)
+                self.predict_merges(validated.new_jobs(), modes)
             };
-            self.check_headroom(&checked, &merges)?;
-            self.check_distinct_needs(&checked, &merges)?;
+            self.check_headroom(&validated, &merges)?;
+            self.check_distinct_needs(&validated, &merges)?;
         }
-        Ok(self.enqueue(checked, modes, private, changes))
+
+        Ok(self.enqueue(validated))
     }
 
     /// The reply to a command that adds only jobs which exist already; `None` for all other commands. Such a repeat changes
@@ -78,7 +82,7 @@ impl State {
         } else {
             None
         };
-        let is_in_reach = |id| {
+        let is_visible = |id| {
             restriction.is_none_or(|restriction| match self.merged_add(id) {
                 Some(merged) => restriction.has(&merged.reply.queue),
                 None => {
@@ -93,7 +97,7 @@ impl State {
             let is_known = self
                 .content_hash_of(&add.job.id)
                 .is_some_and(|known| self.has_content(known, &add.job, conditions))
-                && is_in_reach(&add.job.id);
+                && is_visible(&add.job.id);
             let by_id =
                 || is_known.then(|| self.added_to_reply(&add.job.id, CallEffect::Duplicate));
             return self.reply_for_add_key(add).filter(|_| is_own).or_else(by_id);
@@ -102,7 +106,7 @@ impl State {
         let repeated = jobs.iter().enumerate().map(|(index, job)| {
             let conditions = conditions.get(index).filter(|conditions| !conditions.is_empty());
             let is_same = self.has_content(self.content_hash_of(&job.id)?, job, conditions);
-            (is_same && is_in_reach(&job.id)).then(|| self.duplicate_reply(job, restriction))
+            (is_same && is_visible(&job.id)).then(|| self.duplicate_reply(job, restriction))
         });
         repeated.collect::<Option<_>>().map(CommandReply::Added)
     }
@@ -111,7 +115,7 @@ impl State {
         if let Some(merged) = self.merged_add(&new.id) {
             return merged.reply.clone();
         }
-        // Only a moved dead letter can be out of reach here.
+        // Only a moved dead letter can be outside the caller's queues here.
         let found = self
             .find_anywhere(&new.id)
             .filter(|found| restriction.is_none_or(|restriction| restriction.has_job(found)));
@@ -129,16 +133,16 @@ impl State {
     pub(super) fn check_follow_ups(
         &self,
         number: JobNumber,
-        checked: &ValidatedJobs,
+        validated: &ValidatedJobs,
     ) -> Result<(), Rejection> {
         if self.version != Version::NINTH || self.indexes.limited_queues.on_adds.is_empty() {
             return Ok(());
         }
         let job = self.job_by_number(number);
-        for (queue, (jobs, bytes)) in checked.new_by_queue(&BTreeMap::new()) {
-            // A child's place is only lent to its family.
-            let takes_place = jobs == 1 && bytes <= job.size() && *queue == job.attributes.queue;
-            if !takes_place || self.set_of_child(number).is_some() {
+        for (queue, (jobs, bytes)) in validated.new_by_queue(&BTreeMap::new()) {
+            // A follow-up may reuse its job's capacity in the queue, unless that job is a child.
+            let replaces_job = jobs == 1 && bytes <= job.size() && *queue == job.attributes.queue;
+            if !replaces_job || self.set_of_child(number).is_some() {
                 self.headroom(queue).check_follow_ups()?;
             }
         }
@@ -149,16 +153,17 @@ impl State {
     /// `merges`.
     fn check_headroom(
         &self,
-        checked: &ValidatedJobs,
+        validated: &ValidatedJobs,
         merges: &BTreeMap<u32, u64>,
     ) -> Result<(), Rejection> {
         if self.indexes.limited_queues.on_adds.is_empty() {
             return Ok(());
         }
-        for (index, job) in checked.new_jobs().filter(|(index, _)| merges.get(index) != Some(&0)) {
+        for (index, job) in validated.new_jobs().filter(|(index, _)| merges.get(index) != Some(&0))
+        {
             self.headroom(&job.queue).check_size(index, job.payload.bytes.len() as u64)?;
         }
-        for (queue, (jobs, bytes)) in checked.new_by_queue(merges) {
+        for (queue, (jobs, bytes)) in validated.new_by_queue(merges) {
             match (jobs, bytes) {
                 (0, 0) => {}
                 (0, _) => self.headroom(queue).take_bytes(bytes)?,
@@ -169,48 +174,47 @@ impl State {
     }
 
     /// Checks that all jobs may be added. Otherwise returns the reason for the first invalid job.
-    pub(crate) fn validate_jobs(
-        &self,
-        jobs: Vec<NewJob>,
-        conditions: Vec<Conditions>,
-        modes: &[Option<OnDuplicate>],
-    ) -> Result<ValidatedJobs, Rejection> {
-        let mut content_hashes = Vec::with_capacity(jobs.len());
-        let mut in_batch: BTreeMap<&JobId, u64> = BTreeMap::new();
-        let (names, may_have_duplicates) =
-            (ids_for_dependencies(&jobs), may_have_duplicates(&jobs));
-        for (index, job) in (0..).zip(&jobs) {
-            let job_conditions =
-                conditions.get(index as usize).filter(|conditions| !conditions.is_empty());
-            check_fields(index, job, job_conditions)?;
+    pub(crate) fn validate_jobs(&self, add: AddJobs) -> Result<ValidatedJobs, Rejection> {
+        let ids_in_list = ids_for_dependencies(&add.jobs);
+        let may_have_duplicates = may_have_duplicates(&add.jobs);
+        let mut content_hashes = Vec::with_capacity(add.jobs.len());
+        let mut hashes_in_list: BTreeMap<&JobId, u64> = BTreeMap::new();
+
+        for (index, job) in (0..).zip(&add.jobs) {
+            let conditions = add.conditions_at(index);
+            check_fields(index, job, conditions)?;
             self.check_job_restriction(index, job)?;
-            let content_hash = self.content_hash(job, job_conditions);
-            let known = self.content_hash_of(&job.id).or_else(|| in_batch.get(&job.id).copied());
-            if known.is_some_and(|known| {
-                known != content_hash && !self.has_content(known, job, job_conditions)
-            }) {
-                return Err(Rejection::JobIdConflict { job: job.id.clone(), index });
+
+            let content_hash = self.content_hash(job, conditions);
+            let known_hash =
+                self.content_hash_of(&job.id).or_else(|| hashes_in_list.get(&job.id).copied());
+            if let Some(known_hash) = known_hash {
+                if known_hash != content_hash && !self.has_content(known_hash, job, conditions) {
+                    return Err(Rejection::JobIdConflict { job: job.id.clone(), index });
+                }
+                content_hashes.push(None);
+            } else {
+                self.check_dependencies(index, job, &ids_in_list)?;
+                self.check_cost(index, job, conditions)?;
+                content_hashes.push(Some(content_hash));
             }
-            if known.is_none() {
-                self.check_dependencies(index, job, &names)?;
-                self.check_cost(index, job, job_conditions)?;
-            }
+
             if may_have_duplicates {
-                in_batch.insert(&job.id, content_hash);
+                hashes_in_list.insert(&job.id, content_hash);
             }
-            content_hashes.push(known.is_none().then_some(content_hash));
         }
-        let has_names = !names.is_empty();
-        if has_names || !modes.is_empty() {
-            self.check_keys(&jobs, modes)?;
+
+        let has_dependencies = !ids_in_list.is_empty();
+        if has_dependencies || !add.modes.is_empty() {
+            self.check_keys(&add.jobs, &add.modes)?;
         }
-        let checked = ValidatedJobs {
-            jobs,
-            conditions,
-            content_hashes,
-            are_local: self.restriction.is_some(),
-        };
-        if has_names { checked.check_no_cycles() } else { Ok(checked) }
+
+        let validated =
+            ValidatedJobs { add, content_hashes, are_local: self.restriction.is_some() };
+        if has_dependencies {
+            validated.check_no_cycles()?;
+        }
+        Ok(validated)
     }
 
     /// Checks that all dependencies of a job exist, in the state or in the same list.
@@ -234,111 +238,100 @@ impl State {
     /// Checks that no queue gets too many different `needs`. The limit bounds the cost of claims.
     pub(super) fn check_distinct_needs(
         &self,
-        checked: &ValidatedJobs,
+        validated: &ValidatedJobs,
         merges: &BTreeMap<u32, u64>,
     ) -> Result<(), Rejection> {
-        if checked.conditions.is_empty() {
+        if validated.add.conditions.is_empty() {
             return Ok(());
         }
-        let mut new: BTreeMap<&QueueName, BTreeSet<&Needs>> = BTreeMap::new();
-        for (index, job) in checked.new_jobs().filter(|(index, _)| !merges.contains_key(index)) {
-            let job_conditions = checked.conditions.get(index as usize);
-            let Some(needs) = job_conditions
-                .map(|conditions| &conditions.needs)
-                .filter(|needs| !needs.is_empty())
-            else {
+
+        let mut new_needs: BTreeMap<&QueueName, BTreeSet<&Needs>> = BTreeMap::new();
+        for (index, job) in validated.new_jobs() {
+            let Some(Conditions { needs, .. }) = validated.add.conditions_at(index) else {
                 continue;
             };
-            if !self.indexes.distinct_needs.has(&job.queue, needs) {
-                new.entry(&job.queue).or_default().insert(needs);
+            let is_new = !needs.is_empty() && !self.indexes.distinct_needs.has(&job.queue, needs);
+            if is_new && !merges.contains_key(&index) {
+                new_needs.entry(&job.queue).or_default().insert(needs);
             }
         }
-        let is_too_much = |(queue, new): &(&QueueName, BTreeSet<&Needs>)| {
-            self.indexes.distinct_needs.get(queue) + new.len() > NEEDS_A_QUEUE_MAX
-        };
-        match new.into_iter().find(is_too_much) {
-            None => Ok(()),
-            Some((queue, _)) => Err(Rejection::Full {
-                reason: format!(
+
+        for (queue, needs) in new_needs {
+            if self.indexes.distinct_needs.get(queue) + needs.len() > NEEDS_A_QUEUE_MAX {
+                let reason = format!(
                     "the jobs of queue {queue} may have {NEEDS_A_QUEUE_MAX} different `needs`"
-                )
-                .into(),
-                retry_after_ms: 1000,
-            }),
+                );
+                return Err(Rejection::Full { reason: reason.into(), retry_after_ms: 1000 });
+            }
         }
+        Ok(())
     }
 
-    pub(crate) fn enqueue(
-        &mut self,
-        checked: ValidatedJobs,
-        modes: &[Option<OnDuplicate>],
-        private: &BTreeSet<QueueName>,
-        changes: &mut Vec<Change>,
-    ) -> Vec<AddedJob> {
-        let mode_at = |index: usize| modes.get(index).copied().flatten();
+    /// Adds the jobs without further checks.
+    pub(crate) fn enqueue(&mut self, validated: ValidatedJobs) -> Vec<AddedJob> {
         // First, because a job may depend on a later job of the list. That one is never unique.
         if !self.indexes.timers.dead_letters.is_empty() {
-            for (_, new) in
-                checked.new_jobs().filter(|(index, _)| mode_at(*index as usize).is_none())
-            {
-                self.remove_dead_letter(&new.id);
+            for (index, job) in validated.new_jobs() {
+                if mode_at(&validated.add.modes, index as usize).is_none() {
+                    self.remove_dead_letter(&job.id);
+                }
             }
         }
+
+        let ValidatedJobs { add, content_hashes, are_local } = validated;
+        let AddJobs { jobs, conditions, modes, private_queues } = add;
+        let has_conditions = !conditions.is_empty();
+        let mut all_conditions = conditions.into_iter();
+
         // `collect` would reuse the memory of the jobs and then move the replies to a smaller block.
-        let mut added = Vec::with_capacity(checked.jobs.len());
-        let has_conditions = !checked.conditions.is_empty();
-        let mut conditions = checked.conditions.into_iter();
-        for (mut new, content_hash) in checked.jobs.into_iter().zip(checked.content_hashes) {
-            let job_conditions = if has_conditions { conditions.next() } else { None };
-            let reply = match content_hash {
-                Some(content_hash) => {
-                    let mut not_before = None;
-                    if let Some(mode) = mode_at(added.len()) {
-                        let into = self.job_with_key(&new, mode);
-                        if mode == OnDuplicate::Replace {
-                            not_before = self.supersede_older(&mut new, into, changes);
-                        }
-                        if let Some(into) = into {
-                            added.push(self.merge(
-                                (new, content_hash),
-                                (into, mode),
-                                not_before,
-                                changes,
-                            ));
-                            continue;
-                        }
-                        self.remove_dead_letter(&new.id);
-                    }
-                    if !private.is_empty() && private.contains(&new.queue) {
-                        self.ensure_private_queue(&new.queue);
-                    }
-                    let mut job =
-                        self.build_job(new, job_conditions, content_hash, checked.are_local);
-                    if not_before.is_some() {
-                        job.edit_holds(|holds| holds.not_before = not_before);
-                    }
-                    self.insert(job, changes)
-                }
-                None => self.duplicate_reply(&new, self.restriction.as_ref()),
+        let mut replies = Vec::with_capacity(jobs.len());
+        for (mut job, content_hash) in jobs.into_iter().zip(content_hashes) {
+            let conditions = if has_conditions { all_conditions.next() } else { None };
+            let Some(content_hash) = content_hash else {
+                replies.push(self.duplicate_reply(&job, self.restriction.as_ref()));
+                continue;
             };
-            added.push(reply);
+
+            let mut not_before = None;
+            if let Some(mode) = mode_at(&modes, replies.len()) {
+                let existing = self.job_with_key(&job, mode);
+                if mode == OnDuplicate::Replace {
+                    not_before = self.supersede_older(&mut job, existing);
+                }
+                if let Some(existing) = existing {
+                    replies.push(self.merge((job, content_hash), (existing, mode), not_before));
+                    continue;
+                }
+                self.remove_dead_letter(&job.id);
+            }
+
+            if !private_queues.is_empty() && private_queues.contains(&job.queue) {
+                self.ensure_private_queue(&job.queue);
+            }
+            let mut job = self.build_job(job, conditions, content_hash, are_local);
+            if not_before.is_some() {
+                job.edit_holds(|holds| holds.not_before = not_before);
+            }
+            replies.push(self.insert(job));
         }
-        added
+        replies
     }
 
     #[inline]
-    fn insert(&mut self, job: Job, changes: &mut Vec<Change>) -> AddedJob {
-        let added = job.as_added(CallEffect::First);
+    fn insert(&mut self, job: Job) -> AddedJob {
+        let reply = job.as_added(CallEffect::First);
         self.ensure_queue(&job.attributes.queue);
         self.indexes.add(&job, None);
         self.next_job.0 += 1;
         self.rev.0 += 1;
-        changes.extend(self.indexes.change_of(&job));
-        if let Some(watched) = &mut self.transitions {
-            watched.extend(Transition::from_added(&job, self.rev));
+
+        self.effects.changes.extend(self.indexes.change_of(&job));
+        if let Some(transitions) = &mut self.effects.transitions {
+            transitions.extend(Transition::from_added(&job, self.rev));
         }
+
         self.jobs.insert(job.number, Arc::new(job));
-        added
+        reply
     }
 
     fn build_job(
@@ -350,32 +343,31 @@ impl State {
     ) -> Job {
         let mut conditions = conditions.and_then(|conditions| self.store_conditions(conditions));
         let (phase, relations, output) = self.initial_phase(&new, &mut conditions);
+
         let queue = self.queues.get(&new.queue);
         let defaults = queue.map(|record| &record.settings);
         let lease_ms = new.lease_ms.or(defaults.and_then(|defaults| defaults.default_lease_ms));
+        let mut max_attempts =
+            new.max_attempts.or(defaults.and_then(|defaults| defaults.max_attempts));
+        let mut expires_at = new.expires_in_ms.map(|ms| self.promised_clock().after(ms));
+
+        // A job without its own limits gets its queue's maximum age.
         let mut marks = None;
-        let (max_attempts, expires_at) = match self.too_old_at(queue, new.delay) {
-            Some(at) if new.max_attempts.is_none() && new.expires_in_ms.is_none() => {
-                // As after `restart_age`, which would index the job a second time.
-                let is_due = matches!(phase, Phase::Pending | Phase::Scheduled(_));
-                if is_due && self.version >= Version::SEVENTH {
-                    marks = JobMarks {
-                        max_age_ms: queue.and_then(|record| record.retry_policy.max_age_ms),
-                        ..JobMarks::default()
-                    }
-                    .into_stored();
-                }
-                (
-                    Some(ATTEMPTS_UNLIMITED),
-                    (is_due || self.version < Version::SEVENTH).then_some(at),
-                )
+        let has_own_limits = new.max_attempts.is_some() || new.expires_in_ms.is_some();
+        if !has_own_limits && let Some(too_old_at) = self.too_old_at(queue, new.delay) {
+            max_attempts = Some(ATTEMPTS_UNLIMITED);
+
+            // As after `restart_age`, which would index the job a second time.
+            let is_due = matches!(phase, Phase::Pending | Phase::Scheduled(_));
+            if is_due && self.version >= Version::SEVENTH {
+                let max_age_ms = queue.and_then(|record| record.retry_policy.max_age_ms);
+                marks = JobMarks { max_age_ms, ..JobMarks::default() }.into_stored();
             }
-            _ => (
-                new.max_attempts
-                    .or(defaults.and_then(|queue_settings| queue_settings.max_attempts)),
-                new.expires_in_ms.map(|ms| self.promised_clock().after(ms)),
-            ),
-        };
+            if is_due || self.version < Version::SEVENTH {
+                expires_at = Some(too_old_at);
+            }
+        }
+
         let attributes = self.attributes.share(SharedAttributes {
             queue: new.queue,
             work_type: new.work_type,
@@ -387,7 +379,7 @@ impl State {
             is_local,
             marks,
         });
-        let extras = OptionalFields {
+        let optional_fields = OptionalFields {
             tags: Tags::new(&new.tags),
             expires_at,
             relations,
@@ -407,7 +399,7 @@ impl State {
             added_at: self.wall,
             phase,
             attempts: ThinVec::new(),
-            optional_fields: extras.into_stored(),
+            optional_fields: optional_fields.into_stored(),
         }
     }
 
@@ -432,12 +424,13 @@ impl State {
     fn initial_phase(
         &self,
         new: &NewJob,
-        conditional: &mut Option<Box<ConditionState>>,
+        conditions: &mut Option<Box<ConditionState>>,
     ) -> (Phase, Option<Box<JobRelations>>, Option<Box<WorkerOutput>>) {
         let delayed = self.phase_after(new.delay);
         if new.depends_on.is_empty() && new.group.is_none() {
             return (delayed, None, None);
         }
+
         // `collect` would reserve memory for four.
         let mut depends_on = ThinVec::with_capacity(new.depends_on.len());
         depends_on.extend_from_slice(&new.depends_on);
@@ -447,14 +440,16 @@ impl State {
             unmet: ThinVec::new(),
             on_dependency_failure: new.on_dependency_failure,
         });
-        let status = match conditional.as_deref_mut() {
-            Some(ConditionState { depends_min: Some(least), met, .. }) => {
-                let (status, completed) = self.status_with_depends_min(new, *least);
+
+        let status = match conditions.as_deref_mut() {
+            Some(ConditionState { depends_min: Some(depends_min), met, .. }) => {
+                let (status, completed) = self.status_with_depends_min(new, *depends_min);
                 *met = completed;
                 status
             }
             _ => self.dependency_status(new),
         };
+
         match status {
             InitialDependencyStatus::Met => (delayed, Some(relations), None),
             InitialDependencyStatus::Unmet(unmet) => {
@@ -466,13 +461,15 @@ impl State {
                 (Phase::Blocked(wake), Some(relations), None)
             }
             InitialDependencyStatus::Failed(reason) => {
-                let report =
+                let output =
                     WorkerOutput { failure: Some(reason.into()), ..WorkerOutput::default() };
                 let mut failed = self.ended_phase(EndState::Failed);
-                if let Some(run_at) = delayed.run_at().filter(|_| self.version >= Version::EIGHTH) {
+                if self.version >= Version::EIGHTH
+                    && let Some(run_at) = delayed.run_at()
+                {
                     failed.keep_delay(run_at);
                 }
-                (failed, Some(relations), Some(Box::new(report)))
+                (failed, Some(relations), Some(Box::new(output)))
             }
         }
     }
@@ -491,10 +488,10 @@ impl State {
     }
 
     pub(crate) fn tombstones_full_error(&self) -> Rejection {
-        let room_at = self.tombstones.oldest().map_or(self.clock, |(until, _)| until);
+        let free_at = self.tombstones.oldest().map_or(self.clock, |(until, _)| until);
         Rejection::Full {
             reason: "too many jobs have finished lately: every tombstone is taken".into(),
-            retry_after_ms: room_at.0.saturating_sub(self.clock.0).max(1),
+            retry_after_ms: free_at.0.saturating_sub(self.clock.0).max(1),
         }
     }
 }
@@ -533,6 +530,34 @@ impl Job {
     }
 }
 
+fn mode_at(modes: &[Option<OnDuplicate>], index: usize) -> Option<OnDuplicate> {
+    modes.get(index).copied().flatten()
+}
+
+impl AddJobs {
+    /// Jobs that have no conditions and aren't unique.
+    pub(crate) fn plain(jobs: Vec<NewJob>) -> Self {
+        Self { jobs, ..Self::default() }
+    }
+
+    /// `None` if the job has no conditions.
+    fn conditions_at(&self, index: u32) -> Option<&Conditions> {
+        self.conditions.get(index as usize).filter(|conditions| !conditions.is_empty())
+    }
+}
+
+impl From<AddWithConditions> for AddJobs {
+    fn from(AddWithConditions { jobs, conditions, private_queues }: AddWithConditions) -> Self {
+        Self { jobs, conditions, modes: Vec::new(), private_queues }
+    }
+}
+
+impl From<AddUnique> for AddJobs {
+    fn from(AddUnique { add, modes }: AddUnique) -> Self {
+        Self { modes, ..add.into() }
+    }
+}
+
 impl ValidatedJobs {
     /// Makes the jobs local.
     pub(crate) fn into_local(self) -> Self {
@@ -541,7 +566,7 @@ impl ValidatedJobs {
 
     /// Checks that each job has its own new id, which is also not `other`.
     pub(super) fn check_are_new(&self, other: &JobId) -> Result<(), Rejection> {
-        let mut jobs = (0..).zip(&self.jobs).zip(&self.content_hashes);
+        let mut jobs = (0..).zip(&self.add.jobs).zip(&self.content_hashes);
         match jobs.find(|((_, job), hash)| hash.is_none() || job.id == *other) {
             Some(((index, job), _)) => Err(Rejection::JobIdConflict { job: job.id.clone(), index }),
             None => Ok(()),
@@ -566,16 +591,16 @@ impl ValidatedJobs {
 
     /// Returns the new jobs with their positions in the list.
     fn new_jobs(&self) -> impl Iterator<Item = (u32, &NewJob)> {
-        let jobs = (0..).zip(&self.jobs).zip(&self.content_hashes);
+        let jobs = (0..).zip(&self.add.jobs).zip(&self.content_hashes);
         jobs.filter(|(_, content_hash)| content_hash.is_some()).map(|(job, _)| job)
     }
 
-    fn check_no_cycles(self) -> Result<Self, Rejection> {
-        let (positions, jobs): (Vec<u32>, Vec<&NewJob>) = self.new_jobs().unzip();
+    fn check_no_cycles(&self) -> Result<(), Rejection> {
+        let (indexes, jobs): (Vec<u32>, Vec<&NewJob>) = self.new_jobs().unzip();
         match dependency::find_cycle(&jobs, self.are_local) {
-            None => Ok(self),
+            None => Ok(()),
             Some(position) => Err(Rejection::DependencyCycle {
-                index: positions[position],
+                index: indexes[position],
                 job: jobs[position].id.clone(),
             }),
         }
@@ -588,26 +613,27 @@ pub(crate) fn check_fields(
     job: &NewJob,
     conditions: Option<&Conditions>,
 ) -> Result<(), Rejection> {
-    let reason = |field: &str, reason: String| {
+    let invalid = |field: &str, reason: String| {
         Err(Rejection::Invalid { index, field: field.into(), reason: reason.into() })
     };
-    if let Some((field, fault)) = conditions.and_then(|conditions| conditions.invalid_field(job)) {
-        return reason(field, fault);
+    if let Some((field, allowed)) = conditions.and_then(|conditions| conditions.invalid_field(job))
+    {
+        return invalid(field, allowed);
     }
     if job.priority > PRIORITY_MAX {
-        return reason("priority", format!("must be 0 to {PRIORITY_MAX}"));
+        return invalid("priority", format!("must be 0 to {PRIORITY_MAX}"));
     }
     if job.lease_ms.is_some_and(|ms| !(LEASE_MS_MIN..=LEASE_MS_MAX).contains(&ms)) {
-        return reason("lease_ms", format!("must be {LEASE_MS_MIN} to {LEASE_MS_MAX}"));
+        return invalid("lease_ms", format!("must be {LEASE_MS_MIN} to {LEASE_MS_MAX}"));
     }
     if job.max_attempts.is_some_and(|number| !(1..=MAX_ATTEMPTS_MAX).contains(&number)) {
-        return reason("max_attempts", format!("must be 1 to {MAX_ATTEMPTS_MAX}"));
+        return invalid("max_attempts", format!("must be 1 to {MAX_ATTEMPTS_MAX}"));
     }
     if job.backoff.jitter_thousandths > 1000 {
-        return reason("backoff.jitter", "must be 0 to 1".into());
+        return invalid("backoff.jitter", "must be 0 to 1".into());
     }
     if job.tags.len() > TAGS_MAX {
-        return reason("tags", format!("must be at most {TAGS_MAX}"));
+        return invalid("tags", format!("must be at most {TAGS_MAX}"));
     }
     Ok(())
 }

@@ -7,8 +7,8 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    BulkAction, CHILDREN_MAX, CallEffect, Change, ChildRow, CommandReply, DiscardJobs, JobId,
-    JobNumber, JobState, QueueRestriction, RETRY_MAX, Rejection, SetId, State, Version,
+    BulkAction, CHILDREN_MAX, CallEffect, ChildRow, CommandReply, DiscardJobs, JobId, JobNumber,
+    JobState, QueueRestriction, RETRY_MAX, Rejection, SetId, State, Version,
     model::children::RowKey, state::FoundJobOrTombstone,
 };
 
@@ -112,11 +112,7 @@ impl State {
         (job.state() == JobState::Completed || may_still_run) && self.is_needed(job.number)
     }
 
-    pub(crate) fn discard_job(
-        &mut self,
-        id: &JobId,
-        changes: &mut Vec<Change>,
-    ) -> Result<CommandReply, Rejection> {
+    pub(crate) fn discard_job(&mut self, id: &JobId) -> Result<CommandReply, Rejection> {
         let Some(found) = self.find(id) else {
             return Err(Rejection::JobNotFound { job: id.clone() });
         };
@@ -144,7 +140,7 @@ impl State {
         };
         // A purged job has ended, but may not be cleared yet.
         if erases {
-            self.clear(number, changes);
+            self.clear(number);
         }
         self.discard_all(&[number])
     }
@@ -199,7 +195,7 @@ impl State {
         let tombstone = self.tombstones.next();
         self.replace_with_tombstone(number);
         self.remove_result(tombstone);
-        self.removed_jobs.0.pop();
+        self.effects.removed_jobs.0.pop();
         self.erased.insert(number);
     }
 

@@ -2,7 +2,7 @@
 //! deadlines; later entries make the rest (guarantees, rule 9).
 
 use crate::{
-    AttemptEnd, Change, ClockMs, JobNumber, Stamp, State, Tombstone, Version,
+    AttemptEnd, ClockMs, JobNumber, Stamp, State, Tombstone, Version,
     index::timers::TimerKind,
     jobs::suspects::Loss,
     model::job::{AttemptOutcome, EndState, Phase},
@@ -12,11 +12,11 @@ use crate::{
 impl State {
     /// Advances the clocks and handles what is due: leases and delays first, removals last. Returns the number of
     /// steps that the entry has left.
-    pub(crate) fn advance_time(&mut self, stamp: Stamp, changes: &mut Vec<Change>) -> u32 {
+    pub(crate) fn advance_time(&mut self, stamp: Stamp) -> u32 {
         self.clock = self.clock.max(stamp.clock);
         self.wall = stamp.wall;
         let mut steps_left = self.limits.steps_max;
-        self.take_steps(&mut steps_left, |state| state.step(changes));
+        self.take_steps(&mut steps_left, |state| state.step());
         steps_left
     }
 
@@ -94,14 +94,14 @@ impl State {
     }
 
     /// Does the most urgent piece of work. `false` if there is none.
-    fn step(&mut self, changes: &mut Vec<Change>) -> bool {
-        self.settle_timer(changes)
-            || self.expire_cancelled_run(changes)
-            || self.end_window(changes)
-            || self.end_share_time(changes)
+    fn step(&mut self) -> bool {
+        self.settle_timer()
+            || self.expire_cancelled_run()
+            || self.end_window()
+            || self.end_share_time()
             || self.indexes.ready.reservations.end_next(self.clock)
             // Before any job is replaced by a tombstone, because the state must still know how dependencies ended.
-            || self.continue_pending_work(changes)
+            || self.continue_pending_work()
             || self.remove_due_result()
             || self.remove_due_tombstone()
             || self.tombstone_next()
@@ -115,8 +115,8 @@ impl State {
 
     /// Continues work that an earlier step or command started. `false` if nothing is left.
     #[inline]
-    pub(crate) fn continue_pending_work(&mut self, changes: &mut Vec<Change>) -> bool {
-        self.has_started_work() && self.continue_work(changes)
+    pub(crate) fn continue_pending_work(&mut self) -> bool {
+        self.has_started_work() && self.continue_work()
     }
 
     #[inline]
@@ -131,45 +131,40 @@ impl State {
     }
 
     #[cold]
-    fn continue_work(&mut self, changes: &mut Vec<Change>) -> bool {
-        self.end_session(changes)
-            || self.settle_beside_cancel(changes)
-            || self.cancel_next_child(changes)
-            || self.release_cancelled_parent(changes)
-            || self.settle_dependent(changes)
-            || self.clear_next(changes)
-            || self.continue_limit_change(changes)
-            || self.update_next_share(changes)
-            || self.sweep_next_row(changes)
+    fn continue_work(&mut self) -> bool {
+        self.end_session()
+            || self.settle_beside_cancel()
+            || self.cancel_next_child()
+            || self.release_cancelled_parent()
+            || self.settle_dependent()
+            || self.clear_next()
+            || self.continue_limit_change()
+            || self.update_next_share()
+            || self.sweep_next_row()
     }
 
     /// Handles the first deadline that has passed. `false` if there is none.
-    fn settle_timer(&mut self, changes: &mut Vec<Change>) -> bool {
+    fn settle_timer(&mut self) -> bool {
         let timers = &self.indexes.timers;
         let by_wall = || timers.due_by_wall(self.wall).map(|number| (number, TimerKind::Wake));
         let by_clock = timers.due(self.clock, self.leaderless_time.made_up_ms);
         let Some((number, due)) = by_clock.or_else(by_wall) else { return false };
-        if self.clear(number, changes) {
+        if self.clear(number) {
             return true; // A purged job no longer waits for anything.
         }
         match due {
-            TimerKind::Lease => self.lose_lease(number, AttemptEnd::Expired, changes),
-            TimerKind::Wake if self.is_batch(number) => self.abandon_batch(number, changes),
-            TimerKind::Wake => self.wake(number, changes),
+            TimerKind::Lease => self.lose_lease(number, AttemptEnd::Expired),
+            TimerKind::Wake if self.is_batch(number) => self.abandon_batch(number),
+            TimerKind::Wake => self.wake(number),
             TimerKind::Expiry if self.outlives(number) => {}
-            TimerKind::Expiry => self.expire(number, changes),
+            TimerKind::Expiry => self.expire(number),
         }
         true
     }
 
     /// Ends an attempt because the worker lost its lease. The attempt counts, unless it saved something new. If the job
     /// has attempts left, it keeps its position, and backs off only if it is lost repeatedly.
-    pub(crate) fn lose_lease(
-        &mut self,
-        number: JobNumber,
-        end: AttemptEnd,
-        changes: &mut Vec<Change>,
-    ) {
+    pub(crate) fn lose_lease(&mut self, number: JobNumber, end: AttemptEnd) {
         let job = self.job_by_number(number);
         let decision = if self.is_free_attempt(&job) {
             RetryDecision::Resumes
@@ -177,19 +172,19 @@ impl State {
             self.retry_decision(&job, true)
         };
 
-        let Loss { wait_ms, error } = self.handle_lost_attempt(number, &decision, None, changes);
+        let Loss { wait_ms, error } = self.handle_lost_attempt(number, &decision, None);
         let run_at = (wait_ms > 0).then(|| self.wall.after(wait_ms));
         let ended = AttemptOutcome { end, at: self.wall, error, run_at };
-        self.end_without_success(number, ended, (decision, wait_ms), changes);
+        self.end_without_success(number, ended, (decision, wait_ms));
     }
 
-    fn wake(&mut self, number: JobNumber, changes: &mut Vec<Change>) {
+    fn wake(&mut self, number: JobNumber) {
         // The jobs for which it was spared may have been cancelled meanwhile.
         if self.ends_as_superseded(&self.job_by_number(number)) {
-            return self.cancel_job(number, changes);
+            return self.cancel_job(number);
         }
         self.cancel_late_children(number);
-        self.transition(number, changes, |job| {
+        self.transition(number, |job| {
             job.phase = Phase::Pending;
             if let Some(saved) = job.saved_mut() {
                 saved.waiting = None;
@@ -197,9 +192,9 @@ impl State {
         });
     }
 
-    fn expire(&mut self, number: JobNumber, changes: &mut Vec<Change>) {
+    fn expire(&mut self, number: JobNumber) {
         let expired = self.ended_phase(EndState::Expired);
-        self.transition(number, changes, |job| job.phase = expired);
+        self.transition(number, |job| job.phase = expired);
     }
 
     /// Replaces the first finished job whose retention is over with a tombstone, unless the job stays as a dead letter.
@@ -279,7 +274,7 @@ impl State {
             self.needs.release(&conditional.needs);
         }
         self.drop_if_gone(&job.attributes.queue);
-        self.removed_jobs.0.push(job);
+        self.effects.removed_jobs.0.push(job);
     }
 
     /// Removes a tombstone whose time is over. Returns `false` if there is none.

@@ -59,21 +59,21 @@ impl State {
             }
             Some(FoundJobOrTombstone::Job(job)) => {
                 let attempt = job.attempt_under(*token).and_then(EndedAttempt::from_attempt);
-                let then = || job.output()?.follow_ups.get(token).map(Vec::as_slice);
+                let follow_ups = || job.output()?.follow_ups.get(token).map(Vec::as_slice);
                 let repeated = attempt.as_ref().and_then(|attempt| {
-                    attempt.original_reply(call, || then().unwrap_or_default())
+                    attempt.original_reply(call, || follow_ups().unwrap_or_default())
                 });
                 repeated.map(NewOrRepeatedCall::Repeated).ok_or_else(|| stale(&job, attempt))
             }
             Some(FoundJobOrTombstone::Tombstone(number, tombstone)) => {
                 let attempt = EndedAttempt::from_tombstone(&tombstone, *token);
-                let then = || {
+                let follow_ups = || {
                     self.retained_results
                         .get(&number)
                         .map_or(&[][..], |retained_result| &retained_result.follow_ups)
                 };
                 let repeated =
-                    attempt.as_ref().and_then(|attempt| attempt.original_reply(call, then));
+                    attempt.as_ref().and_then(|attempt| attempt.original_reply(call, follow_ups));
                 repeated
                     .map(NewOrRepeatedCall::Repeated)
                     .ok_or_else(|| stale_tombstone(&tombstone, attempt))
@@ -89,7 +89,7 @@ impl State {
         }
     }
 
-    /// The reply to a repeated call about a job that has since moved out of the caller's reach as a dead letter.
+    /// The reply to a repeated call about a job that has since moved out of the caller's queues as a dead letter.
     #[cold]
     fn repeat_after_move(
         &self,
@@ -126,7 +126,7 @@ impl State {
     /// Returns the jobs that an earlier claim with the same request id got; `None` if the claim is new.
     pub(crate) fn repeat_of(&self, claim: &Claim) -> Result<Option<Vec<ClaimedJob>>, Rejection> {
         let mut repeated = Vec::new();
-        let mut arguments = None; // only calculated if there is an earlier grant to compare with
+        let mut claim_hash = None; // only calculated if there is an earlier grant to compare with
         for (token, number) in self.indexes.grants_to(claim) {
             let job = self.current(self.job_by_number(number));
             let Some(attempt) =
@@ -134,7 +134,7 @@ impl State {
             else {
                 continue;
             };
-            if attempt.claim_hash != *arguments.get_or_insert_with(|| chain::claim_hash(claim)) {
+            if attempt.claim_hash != *claim_hash.get_or_insert_with(|| chain::claim_hash(claim)) {
                 return Err(Rejection::RequestIdConflict);
             }
             repeated.push(self.claimed_now(&job, token));
@@ -179,18 +179,18 @@ impl EndedAttempt {
     }
 
     /// Returns the reply that the call got with this token; `None` if it never succeeded.
-    fn original_reply<'then>(
+    fn original_reply<'jobs>(
         &self,
         call: LeaseHolderCall,
-        then: impl FnOnce() -> &'then [AddedJob],
+        follow_ups: impl FnOnce() -> &'jobs [AddedJob],
     ) -> Option<CommandReply> {
         let effect = CallEffect::Duplicate;
         match (call, self.ended_as) {
             (LeaseHolderCall::Start, _) if self.has_started => Some(CommandReply::Started(effect)),
             // Returns at most as many follow-up jobs as the call contains. Otherwise a thousand short calls in one
             // entry could each get a reply with a thousand jobs.
-            (LeaseHolderCall::Complete(named), AttemptEnd::Completed) => {
-                let follow_ups = then().iter().take(named).cloned().collect();
+            (LeaseHolderCall::Complete(count), AttemptEnd::Completed) => {
+                let follow_ups = follow_ups().iter().take(count).cloned().collect();
                 Some(CommandReply::Completed { effect, follow_ups })
             }
             (LeaseHolderCall::Fail, AttemptEnd::Failed) => Some(match self.run_at {

@@ -20,7 +20,7 @@ impl State {
         for number in lost {
             let phase = self.ended_phase(EndState::Failed);
             let ended = AttemptOutcome::without_error(AttemptEnd::Failed, self.wall);
-            self.transition(number, &mut Vec::new(), |job| {
+            self.transition(number, |job| {
                 if job.lease().is_some() {
                     job.end_attempt(AttemptOutcome { error: Some(ERROR.into()), ..ended });
                 }
@@ -28,5 +28,8 @@ impl State {
                 job.phase = phase;
             });
         }
+
+        // Nobody waits for these jobs yet, and the next entry must report only its own changes.
+        self.effects.changes.clear();
     }
 }

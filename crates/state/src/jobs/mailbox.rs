@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 
 use crate::{
-    CallEffect, Change, ClockMs, CommandReply, Job, MESSAGE_BYTES_MAX, MESSAGE_KEYS_KEPT,
-    MESSAGES_MAX, Message, Rejection, SavedRefusal, SavedState, SendMessage, State, StepName,
-    WorkflowState, WorkflowWait,
+    CallEffect, ClockMs, CommandReply, Job, MESSAGE_BYTES_MAX, MESSAGE_KEYS_KEPT, MESSAGES_MAX,
+    Message, Rejection, SavedRefusal, SavedState, SendMessage, State, StepName, WorkflowState,
+    WorkflowWait,
     model::{chain, saved::push, workflow::Receive},
 };
 
@@ -19,7 +19,6 @@ impl State {
     pub(crate) fn send(
         &mut self,
         SendMessage { job: id, topic, value, key }: SendMessage,
-        changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
         let (key, sent, at) = (chain::hash_of(&key), self.promised_clock(), self.wall);
         if self.saved_for_repeats(&id).is_some_and(|saved| saved.workflow().keys.contains(&key)) {
@@ -45,7 +44,7 @@ impl State {
         });
         let number = job.number;
         drop(job);
-        self.deliver(number, wakes, changes, |saved| {
+        self.deliver(number, wakes, |saved| {
             let message = Message { topic, value, at, sent, sequence: saved.next_sequence() };
             saved.edit_workflow(|mailbox| {
                 push(&mut mailbox.messages, message);

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use crate::{
-    Backoff, Change, CommandReply, Delay, Fail, Job, JobId, JobNumber, JobState, LeaseRef,
-    NextCall, OutcomeKind, PathObstacle, Proceed, Rejection, Release, ReleaseWithDetails, Retry,
-    RunReport, State, StepError, StepName, Stop, Token, Verdict, WallMs,
+    Backoff, CommandReply, Delay, Fail, Job, JobId, JobNumber, JobState, LeaseRef, NextCall,
+    OutcomeKind, PathObstacle, Proceed, Rejection, Release, ReleaseWithDetails, Retry, RunReport,
+    State, StepError, StepName, Stop, Token, Verdict, WallMs,
     jobs::idempotency::{LeaseHolderCall, NewOrRepeatedCall},
     model::{backoff, saved::push},
     read::weight::EstimateFootprint,
@@ -29,11 +29,7 @@ struct UncalledCalls {
 }
 
 impl State {
-    pub(crate) fn proceed(
-        &mut self,
-        proceed: &Proceed,
-        changes: &mut Vec<Change>,
-    ) -> Result<CommandReply, Rejection> {
+    pub(crate) fn proceed(&mut self, proceed: &Proceed) -> Result<CommandReply, Rejection> {
         let Proceed { lease: lease_ref, next, report, keeps_lease } = proceed;
         // The repeat of a call that has ended the attempt gets the reply of that release or failure.
         let lease = self.check_lease_call(lease_ref, LeaseHolderCall::Release);
@@ -64,12 +60,12 @@ impl State {
         let verdict = match obstacle {
             Some(obstacle) if *keeps_lease => Verdict::Held(obstacle),
             Some(obstacle) => {
-                self.end_refused_run(number, proceed, &obstacle, changes)?;
+                self.end_refused_run(number, proceed, &obstacle)?;
                 Verdict::Stopped(obstacle)
             }
             None => {
                 if let NextCall::Step { name, max_attempts } = next {
-                    self.start_step(number, lease_ref, (name, *max_attempts), changes)?;
+                    self.start_step(number, lease_ref, (name, *max_attempts))?;
                 }
                 if let Some(calls) = &uncalled {
                     self.narrow_optional(number, calls.optional);
@@ -168,7 +164,6 @@ impl State {
         number: JobNumber,
         lease: &LeaseRef,
         (name, max_attempts): (&StepName, Option<u32>),
-        changes: &mut Vec<Change>,
     ) -> Result<(), Rejection> {
         let job = self.job_by_number(number);
         let known = job.workflow().error(name);
@@ -182,7 +177,7 @@ impl State {
         self.check_saved_limits(&job, known.is_none(), "", 0)?;
         let is_only_attempt = self.has_one_attempt(&job, max_attempts);
 
-        self.start(lease, changes)?;
+        self.start(lease)?;
         self.rev.0 += 1;
         let at = self.wall;
         self.edit_saved(number, |saved| {
@@ -201,10 +196,9 @@ impl State {
         number: JobNumber,
         Proceed { lease, next, .. }: &Proceed,
         obstacle: &PathObstacle,
-        changes: &mut Vec<Change>,
     ) -> Result<(), Rejection> {
         match obstacle {
-            PathObstacle::Missed(missed) => self.stop(number, lease, missed, next, changes),
+            PathObstacle::Missed(missed) => self.stop(number, lease, missed, next),
             // The function must not get an error for the step, because it would compensate an effect that may have happened.
             PathObstacle::Interrupted(name) => {
                 let error = format!(
@@ -213,7 +207,7 @@ impl State {
                 );
                 let fail =
                     Fail { lease: lease.clone(), error: Some(error.into()), retry: Retry::Never };
-                self.fail(&fail, changes).map(drop)
+                self.fail(&fail).map(drop)
             }
         }
     }
@@ -225,7 +219,6 @@ impl State {
         lease: &LeaseRef,
         missed: &StepName,
         next: &NextCall,
-        changes: &mut Vec<Change>,
     ) -> Result<(), Rejection> {
         let earlier = self.stops.get(&number);
         let stop = Stop {
@@ -241,7 +234,7 @@ impl State {
             reason: Some(format!("the workflow was stopped, because it missed {missed}").into()),
             is_unstarted: false,
         };
-        self.release(release, changes)?;
+        self.release(release)?;
 
         if !self.job_by_number(number).state().is_terminal() {
             self.restart_age(number);
@@ -275,10 +268,10 @@ impl State {
     }
 
     /// Lets a stopped job run now, because an operator has retried it.
-    pub(super) fn wake_stopped(&mut self, number: JobNumber, changes: &mut Vec<Change>) {
+    pub(super) fn wake_stopped(&mut self, number: JobNumber) {
         if self.job_by_number(number).state() == JobState::Scheduled {
             let phase = self.phase_after(Delay::For(0));
-            self.transition(number, changes, |job| job.phase = phase);
+            self.transition(number, |job| job.phase = phase);
             self.restart_age(number);
         }
     }

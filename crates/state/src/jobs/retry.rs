@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    CallEffect, Change, CommandReply, Delay, Job, JobId, JobMarks, JobNumber, JobState,
+    CallEffect, CommandReply, Delay, Job, JobId, JobMarks, JobNumber, JobState,
     OnDependencyFailure, QueueRestriction, RETRY_MAX, Rejection, RetryJobs, SavedRefusal, State,
     Version, WAIT_TIMEOUT_MS_MAX,
     jobs::dependency,
@@ -48,13 +48,12 @@ impl State {
         &mut self,
         id: &JobId,
         dependencies: Dependencies,
-        changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
         if let Some(number) = self.stopped_job(id) {
-            self.wake_stopped(number, changes);
+            self.wake_stopped(number);
         } else {
             let number = self.check_retry(id, dependencies)?;
-            self.requeue(number, dependencies, changes);
+            self.requeue(number, dependencies);
         }
         Ok(CommandReply::Retried { effect: CallEffect::First, jobs: vec![id.clone()] })
     }
@@ -90,12 +89,11 @@ impl State {
         id: &JobId,
         number: JobNumber,
         dependencies: Dependencies,
-        changes: &mut Vec<Change>,
     ) -> Result<(), Rejection> {
         if self.is_waiting_dead_letter(id) {
-            return self.move_back(id, None, changes).map(drop);
+            return self.move_back(id, None).map(drop);
         }
-        self.requeue(number, dependencies, changes);
+        self.requeue(number, dependencies);
         Ok(())
     }
 
@@ -141,7 +139,6 @@ impl State {
         &mut self,
         retry: &RetryJobs,
         restriction: Option<&QueueRestriction>,
-        changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
         self.existing_queue(&retry.queue)?;
         if !retry.state.is_terminal() {
@@ -150,25 +147,20 @@ impl State {
         if !(1..=RETRY_MAX).contains(&retry.limit) {
             return Err(invalid("limit", format!("must be 1 to {RETRY_MAX}")));
         }
-        Ok(self.requeue_all(&self.selected_job_numbers(retry, restriction), changes))
+        Ok(self.requeue_all(&self.selected_job_numbers(retry, restriction)))
     }
 
-    fn requeue_all(&mut self, numbers: &[JobNumber], changes: &mut Vec<Change>) -> CommandReply {
+    fn requeue_all(&mut self, numbers: &[JobNumber]) -> CommandReply {
         let put_back = numbers.iter().map(|number| {
-            self.requeue(*number, Dependencies::Await, changes);
+            self.requeue(*number, Dependencies::Await);
             self.job_by_number(*number).id.clone()
         });
         CommandReply::Retried { effect: CallEffect::First, jobs: put_back.collect() }
     }
 
-    pub(crate) fn requeue(
-        &mut self,
-        number: JobNumber,
-        dependencies: Dependencies,
-        changes: &mut Vec<Change>,
-    ) {
-        self.exempt_from_purge(number, changes);
-        self.set_suspect(number, false, changes);
+    pub(crate) fn requeue(&mut self, number: JobNumber, dependencies: Dependencies) {
+        self.exempt_from_purge(number);
+        self.set_suspect(number, false);
         self.unread_set_of(number);
         if self.job_by_number(number).state() == JobState::Completed {
             self.reset_saved_state(number);
@@ -194,7 +186,7 @@ impl State {
         };
         let too_old_at = self.too_old_at(self.queues.get(&job.attributes.queue), Delay::None);
         let version = self.version;
-        self.transition(number, changes, |job| {
+        self.transition(number, |job| {
             job.reset_attempts(version);
             job.expire_at(too_old_at);
             job.phase = phase;
@@ -208,7 +200,7 @@ impl State {
             }
         });
         self.restart_age(number);
-        self.reopen_sets(number, changes);
+        self.reopen_sets(number);
     }
 
     /// The dependency because of which a retry of this job is refused, if any.

@@ -1,8 +1,8 @@
 //! A retry of some failed steps and child sets, which keeps all other outcomes. Since log version 9.
 
 use crate::{
-    CallEffect, Change, CommandReply, Dependencies, JobId, JobNumber, Rejection, SavedRefusal,
-    State, StepName, WaitStatus,
+    CallEffect, CommandReply, Dependencies, JobId, JobNumber, Rejection, SavedRefusal, State,
+    StepName, WaitStatus,
 };
 
 impl State {
@@ -38,13 +38,12 @@ impl State {
         id: &JobId,
         names: &[StepName],
         dependencies: Dependencies,
-        changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
         let (number, first) = self.check_retry_only(id, names, dependencies)?;
         if let Some(token) = self.job_by_number(number).last_token() {
             self.mark_unhandled(number, token, names);
         }
-        self.requeue_or_move_back(id, number, dependencies, changes)?;
+        self.requeue_or_move_back(id, number, dependencies)?;
         if self.job_by_number(number).saved().is_some_and(|saved| first < saved.sequence) {
             self.edit_saved(number, |saved| {
                 let (after, last) = saved.optional;

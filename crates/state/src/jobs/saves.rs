@@ -3,10 +3,9 @@
 use std::{collections::BTreeSet, mem, sync::Arc};
 
 use crate::{
-    CallEffect, Change, Checkpoint, CommandReply, Dependencies, FREE_ATTEMPTS_MAX, Job, JobId,
-    JobNumber, JobState, LeaseRef, Rejection, SAVED_BYTES_MAX, SAVED_NAMES_MAX,
-    SAVED_VALUE_BYTES_MAX, Save, SaveTarget, SavedRefusal, SavedState, State, StepName, Version,
-    WorkflowState,
+    CallEffect, Checkpoint, CommandReply, Dependencies, FREE_ATTEMPTS_MAX, Job, JobId, JobNumber,
+    JobState, LeaseRef, Rejection, SAVED_BYTES_MAX, SAVED_NAMES_MAX, SAVED_VALUE_BYTES_MAX, Save,
+    SaveTarget, SavedRefusal, SavedState, State, StepName, Version, WorkflowState,
     model::{
         job::AttemptFlags,
         saved::{RESTART_SEQUENCE, push},
@@ -72,19 +71,15 @@ impl State {
         Err(job.refusal(SavedRefusal::OverLimit))
     }
 
-    pub(crate) fn save(
-        &mut self,
-        save: Save,
-        changes: &mut Vec<Change>,
-    ) -> Result<CommandReply, Rejection> {
+    pub(crate) fn save(&mut self, save: Save) -> Result<CommandReply, Rejection> {
         let Save { lease, target, value } = save;
         let is_workflow = matches!(target, SaveTarget::WorkflowStep(_));
         match target {
             SaveTarget::Step(name) | SaveTarget::WorkflowStep(name) => {
-                self.save_step(&lease, name, value, is_workflow, changes)
+                self.save_step(&lease, name, value, is_workflow)
             }
-            SaveTarget::Checkpoint(given) => self.save_checkpoint(&lease, given, value, changes),
-            SaveTarget::StepError(failure) => self.save_error(&lease, failure, value, changes),
+            SaveTarget::Checkpoint(given) => self.save_checkpoint(&lease, given, value),
+            SaveTarget::StepError(failure) => self.save_error(&lease, failure, value),
         }
     }
 
@@ -94,7 +89,6 @@ impl State {
         name: StepName,
         value: Arc<str>,
         is_workflow: bool,
-        changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
         let number = self.leased_job(lease)?;
         let (job, at) = (self.job_by_number(number), self.wall);
@@ -107,7 +101,7 @@ impl State {
         let error_bytes = job.workflow().error(&name).map(|error| error.message.len());
         job.check_writable()?;
         self.check_saved_limits(&job, error_bytes.is_none(), &value, error_bytes.unwrap_or(0))?;
-        self.start(lease, changes)?;
+        self.start(lease)?;
         self.job_mut(number).flag_last_attempt(AttemptFlags::ADVANCED);
         self.rev.0 += 1;
         self.edit_saved(number, |saved| {
@@ -128,7 +122,6 @@ impl State {
         lease: &LeaseRef,
         given: u64,
         value: Arc<str>,
-        changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
         let number = self.leased_job(lease)?;
         let (job, at) = (self.job_by_number(number), self.wall);
@@ -144,7 +137,7 @@ impl State {
         }
         job.check_writable()?;
         self.check_saved_limits(&job, false, &value, replaced_bytes)?;
-        self.start(lease, changes)?;
+        self.start(lease)?;
         if !is_same {
             self.job_mut(number).flag_last_attempt(AttemptFlags::ADVANCED);
         }
@@ -194,12 +187,11 @@ impl State {
         id: &JobId,
         from: Option<&StepName>,
         dependencies: Dependencies,
-        changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
         let number = self.check_retry_from(id, dependencies)?;
         let first = self.can_forget(id, from)?;
         self.edit_sets(number, |set| set.unhandled_in = None);
-        self.requeue_or_move_back(id, number, dependencies, changes)?;
+        self.requeue_or_move_back(id, number, dependencies)?;
         if self.job_by_number(number).saved().is_some() {
             // Unread signals count as messages, which stay.
             let keeps_signals = self.version >= Version::TENTH;

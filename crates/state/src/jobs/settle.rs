@@ -1,13 +1,14 @@
 //! The calls of lease holders (start, heartbeat, a new end of the lease, complete, fail, release), and cancelling jobs.
 
-use std::collections::BTreeSet;
+use bytes::Bytes;
 
 use crate::{
-    AttemptEnd, CallEffect, Cancel, CancelByToken, Change, CommandReply, Complete, Conditions,
-    Delay, Fail, Heartbeat, HeartbeatItem, HeartbeatItemStatus, HeartbeatResult, JobId, JobNumber,
-    JobState, LeaseRef, OnDuplicate, QueueName, Rejection, Release, ReleaseWithDetails, Retry,
-    SetLease, State, Version,
+    AttemptEnd, CallEffect, Cancel, CancelByToken, CommandReply, Complete, CompleteUnique,
+    CompleteWithConditions, Delay, Fail, Heartbeat, HeartbeatItem, HeartbeatItemStatus,
+    HeartbeatResult, JobId, JobNumber, JobState, LeaseRef, QueueName, Rejection, Release,
+    ReleaseWithDetails, Retry, SetLease, State, Version,
     jobs::{
+        enqueue::AddJobs,
         idempotency::{LeaseHolderCall, NewOrRepeatedCall},
         suspects::Loss,
     },
@@ -20,48 +21,65 @@ use crate::{
     state::FoundJobOrTombstone,
 };
 
+/// A completion, in any of the log's variants.
+pub(crate) struct Completion {
+    lease: LeaseRef,
+    result: Option<Bytes>,
+    follow_ups: AddJobs,
+}
+
+impl From<Complete> for Completion {
+    fn from(Complete { lease, result, follow_ups }: Complete) -> Self {
+        Self { lease, result, follow_ups: AddJobs::plain(follow_ups) }
+    }
+}
+
+impl From<CompleteWithConditions> for Completion {
+    fn from(CompleteWithConditions { complete, conditions }: CompleteWithConditions) -> Self {
+        let mut completion = Self::from(complete);
+        completion.follow_ups.conditions = conditions;
+        completion
+    }
+}
+
+impl From<CompleteUnique> for Completion {
+    fn from(CompleteUnique { with, modes }: CompleteUnique) -> Self {
+        let mut completion = Self::from(with);
+        completion.follow_ups.modes = modes;
+        completion
+    }
+}
+
 impl State {
-    pub(crate) fn start(
-        &mut self,
-        lease: &LeaseRef,
-        changes: &mut Vec<Change>,
-    ) -> Result<CommandReply, Rejection> {
+    pub(crate) fn start(&mut self, lease: &LeaseRef) -> Result<CommandReply, Rejection> {
         let number = match self.check_lease_call(lease, LeaseHolderCall::Start)? {
             NewOrRepeatedCall::New(number) => number,
             NewOrRepeatedCall::Repeated(reply) => return Ok(reply),
         };
         let job = self.job_by_number(number);
-        let (state, has_started) = (job.state(), job.last_attempt_has(AttemptFlags::STARTED));
-        if has_started {
+        if job.last_attempt_has(AttemptFlags::STARTED) {
             return Ok(CommandReply::Started(CallEffect::Duplicate));
         }
-        if state == JobState::Claimed {
-            self.transition(number, changes, start_running);
+
+        if job.state() == JobState::Claimed {
+            self.transition(number, start_running);
         }
         self.job_mut(number).flag_last_attempt(AttemptFlags::STARTED);
         Ok(CommandReply::Started(CallEffect::First))
     }
 
-    pub(crate) fn heartbeat(
-        &mut self,
-        heartbeat: &Heartbeat,
-        changes: &mut Vec<Change>,
-    ) -> CommandReply {
-        let beaten = |item: &HeartbeatItem| HeartbeatResult {
+    pub(crate) fn heartbeat(&mut self, heartbeat: &Heartbeat) -> CommandReply {
+        let result_of = |item: &HeartbeatItem| HeartbeatResult {
             job: item.lease.job.clone(),
             token: item.lease.token,
-            status: self.extend_lease(item, changes),
+            status: self.extend_lease(item),
         };
-        let items: Vec<HeartbeatResult> = heartbeat.items.iter().map(beaten).collect();
+        let items: Vec<HeartbeatResult> = heartbeat.items.iter().map(result_of).collect();
         let drain = self.record_heartbeat(heartbeat, &items);
         CommandReply::Heartbeat { items, drain }
     }
 
-    fn extend_lease(
-        &mut self,
-        item: &HeartbeatItem,
-        changes: &mut Vec<Change>,
-    ) -> HeartbeatItemStatus {
+    fn extend_lease(&mut self, item: &HeartbeatItem) -> HeartbeatItemStatus {
         let LeaseRef { job: id, token } = &item.lease;
         let (number, state) = match self.find(id) {
             Some(FoundJobOrTombstone::Job(job)) if job.lease_under(*token).is_some() => {
@@ -74,13 +92,13 @@ impl State {
             _ => return HeartbeatItemStatus::Lost,
         };
         if state == JobState::Claimed {
-            self.transition(number, changes, start_running);
+            self.transition(number, start_running);
         }
+
         let clock = self.clock;
         let mut lease_expires_in_ms = 0;
-
         self.edit_deadline(number, |job| {
-            let ends_by = job.conditions().and_then(|conditional| conditional.ends_by);
+            let ends_by = job.conditions().and_then(|conditions| conditions.ends_by);
             if let Phase::Leased(lease) = &mut job.phase {
                 lease.extend(clock, item.lease_ms);
                 lease.deadline = ends_by.map_or(lease.deadline, |by| lease.deadline.min(by));
@@ -93,19 +111,15 @@ impl State {
         HeartbeatItemStatus::Extended { lease_expires_in_ms }
     }
 
-    pub(crate) fn set_lease(
-        &mut self,
-        set: &SetLease,
-        changes: &mut Vec<Change>,
-    ) -> Result<CommandReply, Rejection> {
+    pub(crate) fn set_lease(&mut self, set: &SetLease) -> Result<CommandReply, Rejection> {
         let number = self.leased_job(&set.lease)?;
         if set.lease_ms == 0 {
-            self.lose_lease(number, AttemptEnd::Expired, changes);
+            self.lose_lease(number, AttemptEnd::Expired);
             return Ok(CommandReply::LeaseSet);
         }
         let deadline = self.clock.after(lease::in_range(set.lease_ms));
         self.edit_deadline(number, |job| {
-            let ends_by = job.conditions().and_then(|conditional| conditional.ends_by);
+            let ends_by = job.conditions().and_then(|conditions| conditions.ends_by);
             if let Phase::Leased(lease) = &mut job.phase {
                 lease.deadline = ends_by.map_or(deadline, |by| deadline.min(by));
             }
@@ -113,59 +127,54 @@ impl State {
         Ok(CommandReply::LeaseSet)
     }
 
-    pub(crate) fn complete(
-        &mut self,
-        complete: Complete,
-        conditions: Vec<Conditions>,
-        modes: &[Option<OnDuplicate>],
-        changes: &mut Vec<Change>,
-    ) -> Result<CommandReply, Rejection> {
-        self.handle_cancelled_run_report(&complete.lease, changes);
-        let call = LeaseHolderCall::Complete(complete.follow_ups.len());
-        let number = match self.check_lease_call(&complete.lease, call)? {
+    pub(crate) fn complete(&mut self, completion: Completion) -> Result<CommandReply, Rejection> {
+        let Completion { lease, result, follow_ups } = completion;
+        self.handle_cancelled_run_report(&lease);
+        let call = LeaseHolderCall::Complete(follow_ups.jobs.len());
+        let number = match self.check_lease_call(&lease, call)? {
             NewOrRepeatedCall::New(number) => number,
             NewOrRepeatedCall::Repeated(reply) => return Ok(reply),
         };
-        let checked = self.validate_jobs(complete.follow_ups, conditions, modes)?;
-        self.check_follow_ups(number, &checked)?;
-        let ended = AttemptOutcome::without_error(AttemptEnd::Completed, self.wall);
-        let (phase, mut has_saved) = (self.ended_phase(EndState::Completed), false);
-        self.transition(number, changes, |job| {
-            has_saved = job.saved().is_some();
-            job.end_attempt(ended);
+        let follow_ups = self.validate_jobs(follow_ups)?;
+        self.check_follow_ups(number, &follow_ups)?;
+
+        let outcome = AttemptOutcome::without_error(AttemptEnd::Completed, self.wall);
+        let phase = self.ended_phase(EndState::Completed);
+        let mut has_saved_values = false;
+        self.transition(number, |job| {
+            has_saved_values = job.saved().is_some();
+            job.end_attempt(outcome);
             job.phase = phase;
-            if complete.result.is_some() {
-                job.output_mut().result = complete.result;
+            if result.is_some() {
+                job.output_mut().result = result;
             }
         });
-        if has_saved {
+        if has_saved_values {
             self.drop_values(number);
         }
-        let follow_ups = self.enqueue(checked, modes, &BTreeSet::new(), changes);
+
+        // The job keeps the replies, for a repeat of this call.
+        let follow_ups = self.enqueue(follow_ups);
         if !follow_ups.is_empty() {
-            let token = complete.lease.token;
             self.edit_size(number, |job| {
-                _ = job.output_mut().follow_ups.insert(token, follow_ups.clone())
+                job.output_mut().follow_ups.insert(lease.token, follow_ups.clone());
             });
         }
         Ok(CommandReply::Completed { effect: CallEffect::First, follow_ups })
     }
 
-    pub(crate) fn fail(
-        &mut self,
-        fail: &Fail,
-        changes: &mut Vec<Change>,
-    ) -> Result<CommandReply, Rejection> {
-        self.handle_cancelled_run_report(&fail.lease, changes);
+    pub(crate) fn fail(&mut self, fail: &Fail) -> Result<CommandReply, Rejection> {
+        self.handle_cancelled_run_report(&fail.lease);
         let number = match self.check_lease_call(&fail.lease, LeaseHolderCall::Fail)? {
             NewOrRepeatedCall::New(number) => number,
             NewOrRepeatedCall::Repeated(reply) => return Ok(reply),
         };
         let job = self.job_by_number(number);
         if fail.retry == Retry::WorkerGone && self.is_free_attempt(&job) {
-            self.lose_lease(number, AttemptEnd::WorkerDown, changes);
+            self.lose_lease(number, AttemptEnd::WorkerDown);
             return Ok(CommandReply::Retrying { effect: CallEffect::First, run_at: self.wall });
         }
+
         let decision = match fail.retry {
             Retry::NeverInPlace => RetryDecision::Fails,
             Retry::Interrupted if self.is_free_attempt(&job) => RetryDecision::Resumes,
@@ -183,16 +192,16 @@ impl State {
 
         let is_crash = matches!(fail.retry, Retry::WorkerGone | Retry::Interrupted);
         let Loss { wait_ms, error } = if is_crash && self.version >= Version::TENTH {
-            self.handle_lost_attempt(number, &decision, fail.error.clone(), changes)
+            self.handle_lost_attempt(number, &decision, fail.error.clone())
         } else {
-            self.set_suspect(number, false, changes);
+            self.set_suspect(number, false);
             Loss { wait_ms, error: fail.error.clone() }
         };
 
-        let goes_on = !matches!(decision, RetryDecision::Fails | RetryDecision::IsSuperseded);
-        let run_at = goes_on.then(|| self.wall.after(wait_ms));
+        let runs_again = !matches!(decision, RetryDecision::Fails | RetryDecision::IsSuperseded);
+        let run_at = runs_again.then(|| self.wall.after(wait_ms));
         let ended = AttemptOutcome { end: AttemptEnd::Failed, at: self.wall, error, run_at };
-        self.end_without_success(number, ended, (decision, wait_ms), changes);
+        self.end_without_success(number, ended, (decision, wait_ms));
         Ok(match run_at {
             Some(run_at) => CommandReply::Retrying { effect: CallEffect::First, run_at },
             None => CommandReply::Failed(CallEffect::First),
@@ -218,7 +227,6 @@ impl State {
         number: JobNumber,
         ended: AttemptOutcome,
         (decision, wait_ms): (RetryDecision, u64),
-        changes: &mut Vec<Change>,
     ) {
         let phase = match decision {
             RetryDecision::Fails => self.ended_phase(EndState::Failed),
@@ -227,9 +235,10 @@ impl State {
                 self.phase_after(Delay::For(wait_ms))
             }
         };
+
         let mut has_paused = false;
         let version = self.version;
-        self.transition(number, changes, |job| {
+        self.transition(number, |job| {
             has_paused = job.last_attempt_has(AttemptFlags::PAUSED_SHARE);
             if matches!(decision, RetryDecision::Resumes)
                 && let Some(saved) = job.saved_mut()
@@ -245,14 +254,15 @@ impl State {
                 job.reset_attempts(version);
             }
         });
+
         if has_paused {
-            self.protect_delay(number, wait_ms, changes);
+            self.protect_delay(number, wait_ms);
         }
         self.shorten_history(number);
         match decision {
             RetryDecision::Moves(target) => {
                 self.report_dead_letter(number);
-                self.move_dead_letter(number, target, changes);
+                self.move_dead_letter(number, target);
             }
             RetryDecision::Resumes if self.version >= Version::EIGHTH => self.extend_age(number),
             _ => {}
@@ -262,15 +272,15 @@ impl State {
     pub(crate) fn release(
         &mut self,
         release: ReleaseWithDetails,
-        changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
         let ReleaseWithDetails { release: Release { lease, delay_ms }, reason, is_unstarted } =
             release;
-        self.handle_cancelled_run_report(&lease, changes);
+        self.handle_cancelled_run_report(&lease);
         let number = match self.check_lease_call(&lease, LeaseHolderCall::Release)? {
             NewOrRepeatedCall::New(number) => number,
             NewOrRepeatedCall::Repeated(reply) => return Ok(reply),
         };
+
         let job = self.job_by_number(number);
         let is_unstarted = is_unstarted && !job.last_attempt_has(AttemptFlags::STARTED);
         let is_snooze =
@@ -293,6 +303,7 @@ impl State {
             && (delay_ms == 0 && job.last_attempt_has(AttemptFlags::ADVANCED)
                 || self.had_step_backoff(&job)
                 || awaits_children);
+
         let phase = if job.has_unsaved_outcomes() {
             self.ended_phase(EndState::Failed)
         } else if self.ends_as_superseded(&job) {
@@ -306,10 +317,11 @@ impl State {
                 delay_ms.max(backoff_ms).max(not_before.0.saturating_sub(self.promised_clock().0)),
             ))
         };
+
         if !is_unstarted {
-            self.set_suspect(number, false, changes);
+            self.set_suspect(number, false);
         }
-        self.transition(number, changes, |job| {
+        self.transition(number, |job| {
             job.end_attempt(ended);
             job.attempts_used -= 1;
             job.phase = phase;
@@ -320,8 +332,9 @@ impl State {
                 }
             }
         });
+
         if is_unstarted {
-            self.refund_grant(number, lease.token, changes);
+            self.refund_grant(number, lease.token);
         }
         if is_snooze && self.version >= Version::TENTH {
             self.snooze_steps(number, lease.token);
@@ -329,16 +342,12 @@ impl State {
         if restarts_age {
             self.extend_age(number);
         }
-        self.protect_delay(number, delay_ms, changes);
+        self.protect_delay(number, delay_ms);
         self.shorten_history(number);
         Ok(CommandReply::Released(CallEffect::First))
     }
 
-    pub(crate) fn cancel(
-        &mut self,
-        cancel: &Cancel,
-        changes: &mut Vec<Change>,
-    ) -> Result<CommandReply, Rejection> {
+    pub(crate) fn cancel(&mut self, cancel: &Cancel) -> Result<CommandReply, Rejection> {
         let (state, number) = match self.find(&cancel.job) {
             None => return Err(Rejection::JobNotFound { job: cancel.job.clone() }),
             Some(FoundJobOrTombstone::Job(job)) => (job.state(), Some(job.number)),
@@ -348,7 +357,7 @@ impl State {
             _ if state == JobState::Cancelled => Ok(CommandReply::Cancelled(CallEffect::Duplicate)),
             Some(number) if !state.is_terminal() => {
                 self.check_cascade(&self.job_by_number(number))?;
-                self.cancel_job(number, changes);
+                self.cancel_job(number);
                 Ok(CommandReply::Cancelled(CallEffect::First))
             }
             _ => Err(Rejection::WrongState { job: cancel.job.clone(), state }),
@@ -360,7 +369,6 @@ impl State {
     pub(crate) fn cancel_late(
         &mut self,
         cancel: &CancelByToken,
-        changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
         let LeaseRef { job: id, token } = &cancel.lease;
         let is_own = |queue: &QueueName| {
@@ -375,7 +383,7 @@ impl State {
             if let Some(number) = (!job.state().is_terminal() && self.check_cascade(&job).is_ok())
                 .then_some(job.number)
             {
-                self.cancel_job(number, changes);
+                self.cancel_job(number);
             }
             return Ok(CommandReply::Cancelled(CallEffect::First));
         }
@@ -387,14 +395,14 @@ impl State {
                             && self.set_of_child(job.number).is_none()) => {}
             _ => return Err(Rejection::JobNotFound { job: id.clone() }),
         }
-        self.cancel(&Cancel { job: id.clone() }, changes)
+        self.cancel(&Cancel { job: id.clone() })
     }
 
-    pub(crate) fn cancel_job(&mut self, number: JobNumber, changes: &mut Vec<Change>) {
+    pub(crate) fn cancel_job(&mut self, number: JobNumber) {
         self.record_cancelled_run(number);
         let ended = AttemptOutcome::without_error(AttemptEnd::Cancelled, self.wall);
         let phase = self.ended_phase(EndState::Cancelled);
-        self.transition(number, changes, |job| {
+        self.transition(number, |job| {
             if job.lease().is_some() {
                 job.end_attempt(ended);
             }

@@ -4,7 +4,7 @@
 //! signal whose name is one of its topics. So the switch converts no job, and old and new workers can both resume any job.
 
 use crate::{
-    Change, ClockMs, Job, Message, NamedValue, SavedState, State, StepName, Version,
+    ClockMs, Job, Message, NamedValue, SavedState, State, StepName, Version,
     model::saved::{WaitRecord, push},
 };
 
@@ -19,7 +19,7 @@ impl State {
     }
 
     /// Wakes the jobs that wait for a signal, and have got a message in its place before the switch.
-    pub(crate) fn wake_jobs_with_messages(&mut self, changes: &mut Vec<Change>) {
+    pub(crate) fn wake_jobs_with_messages(&mut self) {
         let has_message = |job: &Job| {
             let mut topics = job.workflow().messages.iter().map(|message| &message.topic);
             job.current_wait().is_some_and(|wait| {
@@ -32,7 +32,7 @@ impl State {
             .collect();
 
         for number in woken {
-            self.deliver(number, true, changes, |_| {});
+            self.deliver(number, true, |_| {});
         }
     }
 }

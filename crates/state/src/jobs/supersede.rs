@@ -3,9 +3,7 @@
 
 use std::iter::successors;
 
-use crate::{
-    Change, ClockMs, Delay, Job, JobNumber, NewJob, State, Version, model::job::AttemptFlags,
-};
+use crate::{ClockMs, Delay, Job, JobNumber, NewJob, State, Version, model::job::AttemptFlags};
 
 /// The most jobs that one add supersedes, of those that have started and of the others. A key that only gets `replace` has one.
 const SUPERSEDED_MAX: usize = 8;
@@ -17,7 +15,6 @@ impl State {
         &mut self,
         new: &mut NewJob,
         into: Option<JobNumber>,
-        changes: &mut Vec<Change>,
     ) -> Option<ClockMs> {
         let key = new.key().filter(|_| self.version >= Version::SEVENTH)?;
         let mut jobs = Vec::new();
@@ -36,7 +33,7 @@ impl State {
             self.mark(number, |marks| marks.is_superseded = true);
             let job = self.job_by_number(number);
             if job.lease().is_none() && self.ends_as_superseded(&job) {
-                self.cancel_job(number, changes);
+                self.cancel_job(number);
             }
         }
         let now = self.promised_clock();
@@ -54,12 +51,7 @@ impl State {
 
     /// Protects the delay of an attempt that has just ended from `replace`, if it came with `pause_share_ms`. The newest job
     /// with the key inherits the delay of a superseded job.
-    pub(crate) fn protect_delay(
-        &mut self,
-        number: JobNumber,
-        delay_ms: u64,
-        changes: &mut Vec<Change>,
-    ) {
+    pub(crate) fn protect_delay(&mut self, number: JobNumber, delay_ms: u64) {
         let job = self.job_by_number(number);
         let Some(key) = job.key().filter(|_| {
             delay_ms > 0
@@ -83,7 +75,7 @@ impl State {
         let job = self.job_by_number(heir);
         if job.lease().is_none() && self.due_at(&job).is_some_and(|due| due < end) {
             let phase = self.phase_after(Delay::For(delay_ms));
-            self.transition(heir, changes, |job| job.phase = phase);
+            self.transition(heir, |job| job.phase = phase);
             self.extend_age(heir);
         }
     }

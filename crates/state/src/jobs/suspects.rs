@@ -56,7 +56,6 @@ impl State {
         number: JobNumber,
         decision: &RetryDecision,
         error: Option<Arc<str>>,
-        changes: &mut Vec<Change>,
     ) -> Loss {
         let job = self.job_by_number(number);
         let is_repeated = self.version >= Version::TENTH
@@ -80,18 +79,13 @@ impl State {
 
         // A lost attempt takes no space in a shortage.
         let is_suspect = is_crash && backs_off && (job.is_suspect() || !self.has_shortage);
-        self.set_suspect(number, is_suspect, changes);
+        self.set_suspect(number, is_suspect);
         Loss { wait_ms, error }
     }
 
     /// Adds or removes the hidden need of a job that is leased or finished.
     #[inline]
-    pub(crate) fn set_suspect(
-        &mut self,
-        number: JobNumber,
-        is_suspect: bool,
-        changes: &mut Vec<Change>,
-    ) {
+    pub(crate) fn set_suspect(&mut self, number: JobNumber, is_suspect: bool) {
         let job = self.job_by_number(number);
         if job.is_suspect() == is_suspect {
             return;
@@ -102,7 +96,9 @@ impl State {
             needs.insert(SUSPECT_NEED.into(), Need::Amount(1));
         } else {
             needs.remove(SUSPECT_NEED);
-            changes.extend(job.holder().cloned().map(|worker| Change::Freed { worker }));
+            self.effects
+                .changes
+                .extend(job.holder().cloned().map(|worker| Change::Freed { worker }));
         }
         self.replace_needs(number, needs);
     }

@@ -86,9 +86,9 @@ impl State {
     /// Like [`State::apply`], and also returns what happened to each job: first the effects of time, then those of the
     /// commands, in the order of their revisions.
     pub fn apply_watched(&mut self, entry: Entry) -> (ApplyResult, Vec<Transition>) {
-        self.transitions = Some(Vec::with_capacity(entry.commands.len()));
+        self.effects.transitions = Some(Vec::with_capacity(entry.commands.len()));
         let applied = self.apply(entry);
-        (applied, self.transitions.take().unwrap_or_default())
+        (applied, self.effects.transitions.take().unwrap_or_default())
     }
 
     /// Marks the latest event of a job that is about to move to a dead-letter queue.
@@ -99,7 +99,8 @@ impl State {
         }
 
         let id = self.job_by_number(number).id.clone();
-        let latest = self.transitions.iter_mut().flatten().rfind(|transition| transition.job == id);
+        let latest =
+            self.effects.transitions.iter_mut().flatten().rfind(|transition| transition.job == id);
         if let Some(transition) = latest {
             transition.is_dead_lettered = true;
         }

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    AddedJob, COST_TAG, CallEffect, Change, ClockMs, Job, JobChange, JobId, JobNumber,
-    KEY_BYTES_MAX, NewJob, QueueName, Rejection, State, Version, WorkType, model::chain,
+    AddedJob, COST_TAG, CallEffect, ClockMs, Job, JobChange, JobId, JobNumber, KEY_BYTES_MAX,
+    NewJob, QueueName, Rejection, State, Version, WorkType, model::chain,
     read::weight::EstimateFootprint,
 };
 
@@ -216,7 +216,6 @@ impl State {
         (new, content_hash): (NewJob, u64),
         (into, mode): (JobNumber, OnDuplicate),
         not_before: Option<ClockMs>,
-        changes: &mut Vec<Change>,
     ) -> AddedJob {
         let has_marks = self.version >= Version::SEVENTH;
         if mode == OnDuplicate::Replace {
@@ -229,16 +228,10 @@ impl State {
                 change.tags.insert(COST_TAG.to_owned(), new.tags.get(COST_TAG).cloned());
             }
             let edit = self.edit_of(into, &change, None).expect("a delay is always a change");
-            self.apply_change(
-                into,
-                &change,
-                self.job_by_number(into).marks().clone(),
-                changes,
-                |job| {
-                    job.add_edit(edit);
-                    job.edit_holds(|holds| holds.not_before = not_before);
-                },
-            );
+            self.apply_change(into, &change, self.job_by_number(into).marks().clone(), |job| {
+                job.add_edit(edit);
+                job.edit_holds(|holds| holds.not_before = not_before);
+            });
             if has_marks {
                 self.extend_age(into);
             }

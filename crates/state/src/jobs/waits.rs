@@ -3,7 +3,7 @@
 use std::{borrow::Cow, sync::Arc};
 
 use crate::{
-    CallEffect, Change, CommandReply, Delay, Job, JobId, JobNumber, JobState, Rejection, Release,
+    CallEffect, CommandReply, Delay, Job, JobId, JobNumber, JobState, Rejection, Release,
     ReleaseWithDetails, SavedRefusal, SavedState, SetId, Signal, State, Version,
     WAIT_TIMEOUT_MS_MAX, Wait, WaitStatus, WorkflowWait,
     jobs::{cancelled_runs::stop_poll_ms, mailbox::signal_key},
@@ -44,7 +44,6 @@ impl State {
         &mut self,
         wait: &Wait,
         workflow: Option<&WorkflowWait>,
-        changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
         let &Wait { ref lease, ref name, timeout_ms, is_sleep, keeps_lease } = wait;
         let repeated = |status| Ok(CommandReply::Waited { effect: CallEffect::Duplicate, status });
@@ -136,7 +135,7 @@ impl State {
             let delay_ms = wake_in_ms.clamp(1, left_ms);
             let release = Release { lease: lease.clone(), delay_ms };
             let release = ReleaseWithDetails { release, reason: None, is_unstarted: false };
-            self.release(release, changes)?;
+            self.release(release)?;
             self.restart_age(number);
             self.clear_stop(number);
         } else {
@@ -167,7 +166,6 @@ impl State {
         &mut self,
         Signal { job: id, name, value }: Signal,
         digest: Option<u64>,
-        changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
         let (text_hash, now, at) = (chain::hash_of(&value), self.promised_clock(), self.wall);
         let hash = digest.unwrap_or(text_hash);
@@ -211,7 +209,7 @@ impl State {
         let (number, wakes) =
             (job.number, job.current_wait().is_some_and(|wait| wait.name == name));
         drop(job);
-        self.deliver(number, wakes, changes, |saved| {
+        self.deliver(number, wakes, |saved| {
             let position = saved.enter_wait(&name);
             saved.waits[position].signal = Some(hash);
             let signal = saved.new_value(name, value, at);
@@ -225,7 +223,6 @@ impl State {
         &mut self,
         number: JobNumber,
         wakes: bool,
-        changes: &mut Vec<Change>,
         store: impl FnOnce(&mut SavedState),
     ) {
         self.edit_saved(number, |saved| {
@@ -241,7 +238,7 @@ impl State {
         if wakes {
             let phase =
                 self.phase_after(Delay::For(not_before.map_or(0, |at| at.0.saturating_sub(now.0))));
-            self.transition(number, changes, |job| job.phase = phase);
+            self.transition(number, |job| job.phase = phase);
             self.restart_age(number);
         } else {
             self.rev.0 += 1;

@@ -3,9 +3,9 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use crate::{
-    AttemptMark, CallEffect, Change, Checkpoint, ClockMs, CommandReply, Job, JobNumber, JobState,
-    LeaseRef, Rejection, Release, ReleaseWithDetails, Restart, SAVED_VALUE_BYTES_MAX, SavedRefusal,
-    State, StepError, StepFailure, StepName, Token, Version, WorkflowState,
+    AttemptMark, CallEffect, Checkpoint, ClockMs, CommandReply, Job, JobNumber, JobState, LeaseRef,
+    Rejection, Release, ReleaseWithDetails, Restart, SAVED_VALUE_BYTES_MAX, SavedRefusal, State,
+    StepError, StepFailure, StepName, Token, Version, WorkflowState,
     jobs::{
         idempotency::{LeaseHolderCall, NewOrRepeatedCall},
         mailbox::signal_key,
@@ -56,7 +56,6 @@ impl State {
         lease: &LeaseRef,
         failure: StepFailure,
         message: Arc<str>,
-        changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
         let StepFailure { name, kind, attempt, is_final, retry_in_ms } = failure;
         let number = self.leased_job(lease)?;
@@ -77,7 +76,7 @@ impl State {
         self.check_saved_limits(&job, known.is_none(), &message, replaced_bytes)?;
         let backoff = || backoff::wait_ms(&job.attributes.backoff, &job.id, attempt);
         let retry_in_ms = (!is_final).then(|| retry_in_ms.unwrap_or_else(backoff));
-        self.start(lease, changes)?;
+        self.start(lease)?;
         self.rev.0 += 1;
         self.edit_saved(number, |saved| {
             let (sequence, retry_at) = (saved.next_sequence(), retry_in_ms.map(|ms| now.after(ms)));
@@ -138,11 +137,10 @@ impl State {
         &mut self,
         lease: &LeaseRef,
         mark: &AttemptMark,
-        changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
         let number = self.leased_job(lease)?;
         self.job_by_number(number).check_writable()?;
-        let reply = self.start(lease, changes)?;
+        let reply = self.start(lease)?;
         self.rev.0 += 1;
         let job = self.job_mut(number);
         match mark {
@@ -172,7 +170,6 @@ impl State {
     pub(crate) fn restart(
         &mut self,
         Restart { lease, value }: Restart,
-        changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
         let number = match self.check_lease_call(&lease, LeaseHolderCall::Release)? {
             NewOrRepeatedCall::New(number) => number,
@@ -212,6 +209,6 @@ impl State {
         self.record_outcome(number);
         self.job_mut(number).unflag_last_attempt(AttemptFlags::UNSAVED);
         let (release, reason) = (Release { lease, delay_ms: 0 }, Some("the job restarted".into()));
-        self.release(ReleaseWithDetails { release, reason, is_unstarted: false }, changes)
+        self.release(ReleaseWithDetails { release, reason, is_unstarted: false })
     }
 }

@@ -174,7 +174,7 @@ impl State {
                 let rev = Rev(self.rev.0 + 1);
                 let len = u32::try_from(bytes.len()).expect("an entry is shorter");
                 let hash = chain::payload_hash(&bytes);
-                self.to_store.0.push((rev, bytes));
+                self.effects.to_store.0.push((rev, bytes));
                 PayloadBytes::Stored(StoredPayload { rev, len, hash })
             }
             payload => payload,

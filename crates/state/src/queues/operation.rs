@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Action, CallEffect, Change, ClockMs, CommandReply, ConfigureQueue, Dependencies, Operation,
+    Action, CallEffect, ClockMs, CommandReply, ConfigureQueue, Dependencies, Operation,
     Precondition, QueueRestriction, Rejection, RequestId, SetSchedule, State, Version,
     model::chain, read::weight::EstimateFootprint,
 };
@@ -82,7 +82,6 @@ impl State {
         &mut self,
         operation: &Operation,
         precondition: Option<Precondition>,
-        changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
         let action = self.identity_of(&operation.action);
         if let Some(known) = self.recent_operations.get(&operation.request_id) {
@@ -105,7 +104,7 @@ impl State {
 
         // From here on, the rules must see the jobs of all queues, such as a retried job's dependencies.
         let restriction = self.restriction.take();
-        let reply = self.apply_action(&operation.action, restriction.as_ref(), changes)?;
+        let reply = self.apply_action(&operation.action, restriction.as_ref())?;
         let remembered = OperationRecord {
             request_id: operation.request_id.clone(),
             action,
@@ -147,57 +146,49 @@ impl State {
         &mut self,
         action: &Action,
         restriction: Option<&QueueRestriction>,
-        changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
         match action {
-            Action::RetryJob(job) => self.retry_job(job, Dependencies::Await, changes),
-            Action::RetryIgnoringDependencies(job) => {
-                self.retry_job(job, Dependencies::Ignore, changes)
-            }
+            Action::RetryJob(job) => self.retry_job(job, Dependencies::Await),
+            Action::RetryIgnoringDependencies(job) => self.retry_job(job, Dependencies::Ignore),
             Action::RetryFrom { job, from, dependencies } => {
-                self.retry_from(job, from.as_ref(), *dependencies, changes)
+                self.retry_from(job, from.as_ref(), *dependencies)
             }
             Action::RetryOnly { job, names, dependencies } => {
-                self.retry_only(job, names, *dependencies, changes)
+                self.retry_only(job, names, *dependencies)
             }
-            Action::MoveBack { job, by } => self.move_back(job, by.as_ref(), changes),
-            Action::RetryJobs(retry) => self.retry_jobs(retry, restriction, changes),
-            Action::SetQueue(set) => self.set_queue(&set.clone().into(), None, changes),
-            Action::PauseQueue { queue, is_paused } => self.pause_queue(queue, *is_paused, changes),
+            Action::MoveBack { job, by } => self.move_back(job, by.as_ref()),
+            Action::RetryJobs(retry) => self.retry_jobs(retry, restriction),
+            Action::SetQueue(set) => self.set_queue(&set.clone().into(), None),
+            Action::PauseQueue { queue, is_paused } => self.pause_queue(queue, *is_paused),
             Action::CreateProvisionalQueue(queue) => Ok(self.create_provisional_queue(queue)),
-            Action::PurgeQueue(queue) => self.purge_queue(queue, changes),
+            Action::PurgeQueue(queue) => self.purge_queue(queue),
             Action::DeleteQueue(queue) => self.delete_queue(queue),
             Action::DrainWorker { worker, is_draining } => self.drain_worker(worker, *is_draining),
-            Action::DiscardJob(job) => self.discard_job(job, changes),
+            Action::DiscardJob(job) => self.discard_job(job),
             Action::DiscardJobs(discard) => self.discard_jobs(discard, restriction),
             Action::SetDeadLetterLimits(bound) => self.set_dead_letter_limits(bound),
             Action::SetRetention(set) => self.set_retention(*set),
             Action::PlaceQueue { set, placement } => {
                 let configure = ConfigureQueue { placement: *placement, ..set.clone().into() };
-                self.set_queue(&configure, None, changes)
+                self.set_queue(&configure, None)
             }
-            Action::ConfigureQueue(configure) => self.set_queue(configure, None, changes),
-            Action::ConfigureQueueWithPeriod(configure, ms) => {
-                self.set_queue(configure, Some(*ms), changes)
-            }
+            Action::ConfigureQueue(configure) => self.set_queue(configure, None),
+            Action::ConfigureQueueWithPeriod(configure, ms) => self.set_queue(configure, Some(*ms)),
             Action::PauseQueueFor { queue, ms } => self.pause_queue_for(queue, *ms),
             Action::EraseArchived(erase) => self.erase_archived(erase, restriction),
             Action::PauseShare { queue, share, ms } => {
-                self.pause_share(&(queue.clone(), share.clone()), *ms, changes)
+                self.pause_share(&(queue.clone(), share.clone()), *ms)
             }
-            Action::ChangeJob(change_job) => self.change_job(
-                &change_job.job,
-                &change_job.change,
-                change_job.by.as_ref(),
-                changes,
-            ),
-            Action::Bulk(on) => self.on_jobs(on, restriction, changes),
+            Action::ChangeJob(change_job) => {
+                self.change_job(&change_job.job, &change_job.change, change_job.by.as_ref())
+            }
+            Action::Bulk(on) => self.on_jobs(on, restriction),
             Action::SetSchedule(set) => self.set_schedule(set),
             Action::PauseSchedule { schedule, is_paused, next } => {
                 self.pause_schedule(schedule, *is_paused, *next)
             }
             Action::DeleteSchedule(schedule) => self.delete_schedule(schedule),
-            Action::RunSchedule { schedule, job } => self.run_schedule(schedule, job, changes),
+            Action::RunSchedule { schedule, job } => self.run_schedule(schedule, job),
             Action::CreateToken(create) => self.create_token(create),
             Action::RevokeToken(token) => self.revoke_token(token),
             Action::CloseCluster { is_closed } => Ok(self.close_cluster(*is_closed)),

@@ -50,11 +50,7 @@ fn end(job: &mut Job, ending: JobEnd) {
 }
 
 impl State {
-    pub(crate) fn purge_queue(
-        &mut self,
-        queue: &QueueName,
-        changes: &mut Vec<Change>,
-    ) -> Result<CommandReply, Rejection> {
+    pub(crate) fn purge_queue(&mut self, queue: &QueueName) -> Result<CommandReply, Rejection> {
         self.existing_queue(queue)?;
         let count = self.indexes.counts.purge(queue);
         if count > 0 {
@@ -66,7 +62,7 @@ impl State {
             self.indexes.deferred_drops.push(self.indexes.ready.take(queue));
             self.edit_queue(queue, |record| record.purges.push(purge));
             self.rev.0 += 1;
-            changes.push(Change::Purged { queue: queue.clone() });
+            self.effects.changes.push(Change::Purged { queue: queue.clone() });
         }
         Ok(CommandReply::Purged { effect: CallEffect::First, count })
     }
@@ -114,10 +110,10 @@ impl State {
 
     /// Clears the next purged job: queues in the order of their names, and the jobs of a queue in the order in which they were
     /// added. Returns `false` if there is none.
-    pub(crate) fn clear_next(&mut self, changes: &mut Vec<Change>) -> bool {
+    pub(crate) fn clear_next(&mut self) -> bool {
         let Some(queue) = self.indexes.limited_queues.purging.first() else { return false };
         let first = self.first_purged(queue);
-        self.clear(first.expect("a purging queue has purged jobs"), changes)
+        self.clear(first.expect("a purging queue has purged jobs"))
     }
 
     fn first_purged(&self, queue: &QueueName) -> Option<JobNumber> {
@@ -130,7 +126,7 @@ impl State {
 
     /// Clears a job that a purge covers: frees its group and wakes the jobs that depend on it. Doesn't raise the revision,
     /// because the job was already cancelled. Returns `false` if no purge covers the job.
-    pub(crate) fn clear(&mut self, number: JobNumber, changes: &mut Vec<Change>) -> bool {
+    pub(crate) fn clear(&mut self, number: JobNumber) -> bool {
         let job = self.job_by_number(number).into_owned();
         let Some(index) = self.purge_of(&job) else { return false };
         let ending = self.queues[&job.attributes.queue].purges[index].job_end;
@@ -138,7 +134,7 @@ impl State {
         let queue = job.attributes.queue.clone();
         drop(job); // It is not copied if nobody shares it.
         self.record_cancelled_run(number);
-        self.edit_phase(number, changes, |job| end(job, ending));
+        self.edit_phase(number, |job| end(job, ending));
         self.edit_purges(&queue, |purges, size| {
             purges[index].left -= 1;
             if purges[index].left == 0 {
@@ -149,8 +145,8 @@ impl State {
     }
 
     /// Prepares a job for being put back: clears it if a purge covers it, and exempts it from all earlier purges.
-    pub(crate) fn exempt_from_purge(&mut self, number: JobNumber, changes: &mut Vec<Change>) {
-        self.clear(number, changes);
+    pub(crate) fn exempt_from_purge(&mut self, number: JobNumber) {
+        self.clear(number);
         let queue = self.job_by_number(number).attributes.queue.clone();
         self.exempt(number, &queue);
     }

@@ -195,7 +195,6 @@ impl State {
         &mut self,
         configure: &ConfigureQueue,
         rate_period_ms: Option<u64>,
-        changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
         let ConfigureQueue { set, placement, shares, retries, notes, only_if } = configure;
         let queue = &set.queue;
@@ -244,7 +243,7 @@ impl State {
         }
         let ready = &self.indexes.ready;
         if has_opened || is_shown && ready.is_open(queue) && ready.has_jobs(queue) {
-            changes.push(Change::Opened { queue: queue.clone() });
+            self.effects.changes.push(Change::Opened { queue: queue.clone() });
         }
         Ok(CommandReply::QueueSet { effect: CallEffect::First, is_new })
     }
@@ -268,7 +267,6 @@ impl State {
         &mut self,
         queue: &QueueName,
         is_paused: bool,
-        changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
         let record = self.existing_queue(queue)?;
         let is_change = if is_paused { !record.settings.is_paused } else { record.is_paused() };
@@ -280,7 +278,7 @@ impl State {
                 record.lift_throttle();
             }
         });
-        changes.extend(has_opened.then(|| Change::Opened { queue: queue.clone() }));
+        self.effects.changes.extend(has_opened.then(|| Change::Opened { queue: queue.clone() }));
         Ok(CommandReply::QueueSet { effect: CallEffect::First, is_new: false })
     }
 

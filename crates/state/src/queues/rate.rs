@@ -240,12 +240,7 @@ impl State {
     }
 
     /// Returns the grant of an unstarted job to the rates of its queue and its share, unless it no longer counts there.
-    pub(crate) fn refund_grant(
-        &mut self,
-        number: JobNumber,
-        token: Token,
-        changes: &mut Vec<Change>,
-    ) {
+    pub(crate) fn refund_grant(&mut self, number: JobNumber, token: Token) {
         let job = self.job_by_number(number);
         let cost = self.cost_of(&job);
         let queue = job.attributes.queue.clone();
@@ -254,9 +249,10 @@ impl State {
         if self.indexes.limited_queues.on_grants.contains(&queue)
             && self.resize_queue(&queue, |record| record.refund_grant(cost, token))
         {
-            changes.push(Change::Opened { queue });
+            self.effects.changes.push(Change::Opened { queue });
         }
-        changes.extend(share.and_then(|share| self.refund_share_grant(&share, cost, token)));
+        let change = share.and_then(|share| self.refund_share_grant(&share, cost, token));
+        self.effects.changes.extend(change);
     }
 }
 

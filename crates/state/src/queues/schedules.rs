@@ -12,9 +12,10 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    CallEffect, Change, ClockMs, CommandReply, Conditions, FireSchedule, Job, JobId, JobNumber,
-    NewJob, QueueName, Rejection, ScheduleName, SetSchedule, State, TAGS_MAX, Version, WallMs,
-    jobs::enqueue::check_fields, read::weight::EstimateFootprint, state::FoundJobOrTombstone,
+    CallEffect, ClockMs, CommandReply, Conditions, FireSchedule, Job, JobId, JobNumber, NewJob,
+    QueueName, Rejection, ScheduleName, SetSchedule, State, TAGS_MAX, Version, WallMs,
+    jobs::enqueue::AddJobs, jobs::enqueue::check_fields, read::weight::EstimateFootprint,
+    state::FoundJobOrTombstone,
 };
 
 /// The maximum number of schedules.
@@ -264,10 +265,9 @@ impl State {
         &mut self,
         name: &ScheduleName,
         job: &JobId,
-        changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
         let mut schedule = self.schedule_or_error(name)?.clone();
-        let job = self.add_scheduled_job(&mut schedule, job, changes)?;
+        let job = self.add_scheduled_job(&mut schedule, job)?;
         self.store_schedule(schedule);
         Ok(CommandReply::ScheduleChanged {
             effect: CallEffect::First,
@@ -283,11 +283,7 @@ impl State {
 
     /// Adds the jobs of the schedule's due times. If a job can't be added, for example because its queue is full, the schedule
     /// keeps waiting for that time.
-    pub(crate) fn fire_schedule(
-        &mut self,
-        fire: &FireSchedule,
-        changes: &mut Vec<Change>,
-    ) -> Result<CommandReply, Rejection> {
+    pub(crate) fn fire_schedule(&mut self, fire: &FireSchedule) -> Result<CommandReply, Rejection> {
         let mut schedule = self.schedule_or_error(&fire.schedule)?.clone();
         let mut jobs = Vec::new();
         if schedule.waits_for().is_none_or(|waits_for| waits_for.0 != fire.from) {
@@ -304,7 +300,7 @@ impl State {
                 schedule.skipped += 1;
                 continue;
             }
-            match self.add_scheduled_job(&mut schedule, id, changes) {
+            match self.add_scheduled_job(&mut schedule, id) {
                 Ok(id) => jobs.push(id),
                 // If the schedule moved on to a later time, it would never look late.
                 Err(refusal)
@@ -342,11 +338,10 @@ impl State {
         &mut self,
         schedule: &mut Schedule,
         id: &JobId,
-        changes: &mut Vec<Change>,
     ) -> Result<JobId, Rejection> {
-        let id = match self.add_unless_taken(schedule, id.clone(), changes) {
+        let id = match self.add_unless_taken(schedule, id.clone()) {
             Err(Rejection::JobIdConflict { .. }) => {
-                self.add_unless_taken(schedule, other_id(id, self.clock), changes)?
+                self.add_unless_taken(schedule, other_id(id, self.clock))?
             }
             added => added?,
         };
@@ -354,16 +349,11 @@ impl State {
         Ok(id)
     }
 
-    fn add_unless_taken(
-        &mut self,
-        schedule: &mut Schedule,
-        id: JobId,
-        changes: &mut Vec<Change>,
-    ) -> Result<JobId, Rejection> {
+    fn add_unless_taken(&mut self, schedule: &mut Schedule, id: JobId) -> Result<JobId, Rejection> {
         let mut job = NewJob { id: id.clone(), ..schedule.job.clone() };
         job.tags.insert(TAG.to_owned(), schedule.name.to_string());
-        let added =
-            self.add(vec![job], vec![schedule.conditions.clone()], &[], &BTreeSet::new(), changes);
+        let conditions = vec![schedule.conditions.clone()];
+        let added = self.add(AddJobs { conditions, ..AddJobs::plain(vec![job]) });
         let is_elsewhere = |found: FoundJobOrTombstone<'_>| {
             found.queue().is_some_and(|queue| *queue != schedule.job.queue)
         };

@@ -221,7 +221,6 @@ impl State {
         &mut self,
         share: &Share,
         ms: u64,
-        changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
         check_range("for_ms", Patch::Set(ms), 0..=PAUSE_BY_OPERATOR_MS_MAX)?;
         self.existing_queue(&share.0)?;
@@ -229,7 +228,8 @@ impl State {
             self.pause_for(share, ms);
         } else if self.share_times.contains_key(share) {
             self.rev.0 += 1;
-            changes.extend(self.set_share_times(share, ShareTimes::default()));
+            let change = self.set_share_times(share, ShareTimes::default());
+            self.effects.changes.extend(change);
         }
         Ok(CommandReply::QueueSet { effect: CallEffect::First, is_new: false })
     }
@@ -305,12 +305,7 @@ impl State {
 
     /// Reacts to a lease of a share that began or ended. Each freed slot is announced, even if others are free too, because a
     /// claim that was woken before may take only one job.
-    pub(crate) fn on_share_leased(
-        &mut self,
-        share: &Share,
-        is_freed: bool,
-        changes: &mut Vec<Change>,
-    ) {
+    pub(crate) fn on_share_leased(&mut self, share: &Share, is_freed: bool) {
         if self.max_leased_of(share).is_none() {
             return;
         }
@@ -321,10 +316,12 @@ impl State {
         }
         let heads: Vec<_> = ready.heads_of_share(share).take(KINDS_REPORTED_MAX + 1).collect();
         if heads.len() > KINDS_REPORTED_MAX {
-            changes.push(Change::Opened { queue: share.0.clone() });
+            self.effects.changes.push(Change::Opened { queue: share.0.clone() });
         } else {
-            let jobs = heads.into_iter().map(|head| self.job_by_number(head.number()));
-            changes.extend(jobs.filter_map(|job| self.indexes.change_of(&job)));
+            for head in heads {
+                let change = self.indexes.change_of(&self.job_by_number(head.number()));
+                self.effects.changes.extend(change);
+            }
         }
     }
 
@@ -334,7 +331,7 @@ impl State {
     }
 
     /// Ends what is over of the first share's period and pause. `false` if nothing is over.
-    pub(crate) fn end_share_time(&mut self, changes: &mut Vec<Change>) -> bool {
+    pub(crate) fn end_share_time(&mut self) -> bool {
         let (first, clock) = (self.indexes.share_loads.ends.first(), self.clock);
         let Some((_, share)) = first.filter(|first| first.0 <= clock).cloned() else {
             return false;
@@ -342,7 +339,8 @@ impl State {
         let mut left = self.current_times(&share);
         left.period.take_if(|period| period.0 <= clock);
         left.paused_until.take_if(|until| *until <= clock);
-        changes.extend(self.set_share_times(&share, left));
+        let change = self.set_share_times(&share, left);
+        self.effects.changes.extend(change);
         true
     }
 

@@ -151,7 +151,7 @@ impl State {
     }
 
     /// Handles the first queue whose used-up rate or timed pause is over. `false` if there is none.
-    pub(crate) fn end_window(&mut self, changes: &mut Vec<Change>) -> bool {
+    pub(crate) fn end_window(&mut self) -> bool {
         let now = self.clock;
         let Some(queue) = self.indexes.limited_queues.window_over(now).cloned() else {
             return false;
@@ -161,7 +161,7 @@ impl State {
             record.expire_throttle(now);
         });
         if has_opened {
-            changes.push(Change::Opened { queue });
+            self.effects.changes.push(Change::Opened { queue });
         }
         true
     }

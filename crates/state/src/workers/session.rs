@@ -9,9 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    AttemptEnd, CallEffect, Change, Claim, CommandReply, JobNumber, LeaseRef, Rejection,
-    SessionView, State, Token, WorkerDown, WorkerId, model::lease::Lease,
-    state::FoundJobOrTombstone,
+    AttemptEnd, CallEffect, Claim, CommandReply, JobNumber, LeaseRef, Rejection, SessionView,
+    State, Token, WorkerDown, WorkerId, model::lease::Lease, state::FoundJobOrTombstone,
 };
 
 /// The newest session of a worker.
@@ -198,11 +197,11 @@ impl State {
     }
 
     /// Takes the next job from a session that is over. Returns `false` if there is none.
-    pub(crate) fn end_session(&mut self, changes: &mut Vec<Change>) -> bool {
+    pub(crate) fn end_session(&mut self) -> bool {
         let Some(number) = self.indexes.sessions.next_job_to_lose() else { return false };
         // If a purge covers the job, the session has already lost it.
-        if !self.clear(number, changes) {
-            self.lose_lease(number, AttemptEnd::WorkerDown, changes);
+        if !self.clear(number) {
+            self.lose_lease(number, AttemptEnd::WorkerDown);
         }
         true
     }

@@ -1,8 +1,8 @@
 //! Batches: jobs that consist of one set's wait. No worker runs them, so the rules end them.
 
 use crate::{
-    AddChildren, BATCH_TYPE, Change, ChildCounts, Delay, Job, JobNumber, NewJob, QueueName, SetId,
-    State, WAIT_TIMEOUT_MS_MAX, WorkType,
+    AddChildren, BATCH_TYPE, ChildCounts, Delay, Job, JobNumber, NewJob, QueueName, SetId, State,
+    WAIT_TIMEOUT_MS_MAX, WorkType,
     model::{
         chain,
         job::{EndState, Phase},
@@ -36,7 +36,7 @@ impl State {
     }
 
     /// Ends a waiting batch whose set is over. Otherwise it wakes only if its adder has left it without work.
-    pub(super) fn settle_batch(&mut self, id: SetId, changes: &mut Vec<Change>) {
+    pub(super) fn settle_batch(&mut self, id: SetId) {
         let Some(set) = self.child_set(id) else { return };
         if !set.is_over() {
             let ms = if set.is_idle() { self.limits.retention_ms } else { WAIT_TIMEOUT_MS_MAX };
@@ -53,13 +53,13 @@ impl State {
             let parts = parts.collect::<Vec<_>>().join(", ");
             let error =
                 format!("{} of {total} children were unsuccessful: {parts}", total - completed);
-            return self.fail_batch(id.parent, &error, changes);
+            return self.fail_batch(id.parent, &error);
         }
         let result = format!(
             r#"{{"total":{total},"added":{total},"unfinished":0,"completed":{total},"failed":0,"cancelled":0,"expired":0}}"#
         );
         let phase = self.ended_phase(EndState::Completed);
-        self.transition(id.parent, changes, |job| {
+        self.transition(id.parent, |job| {
             job.output_mut().result = Some(result.into_bytes().into_boxed_slice().into());
             job.phase = phase;
         });
@@ -67,17 +67,17 @@ impl State {
     }
 
     /// Fails a batch whose missing items haven't come.
-    pub(crate) fn abandon_batch(&mut self, number: JobNumber, changes: &mut Vec<Change>) {
+    pub(crate) fn abandon_batch(&mut self, number: JobNumber) {
         let ChildCounts { total, added, .. } = self.families[&number].sets[0].counts;
         let error = format!(
             "only {added} of {total} children were added; to continue, retry the batch and repeat its add"
         );
-        self.fail_batch(number, &error, changes);
+        self.fail_batch(number, &error);
     }
 
-    fn fail_batch(&mut self, number: JobNumber, error: &str, changes: &mut Vec<Change>) {
+    fn fail_batch(&mut self, number: JobNumber, error: &str) {
         let phase = self.ended_phase(EndState::Failed);
-        self.transition(number, changes, |job| {
+        self.transition(number, |job| {
             job.output_mut().failure = Some(error.into());
             job.phase = phase;
         });

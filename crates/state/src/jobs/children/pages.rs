@@ -6,11 +6,11 @@ use std::{
 };
 
 use crate::{
-    AddChildren, AttemptEnd, CHILDREN_MAX, CallEffect, Change, ChildCounts, ChildRow, CommandReply,
-    Growth, JobNumber, JobState, LeaseRef, NewJob, PARENT_TAG, QueueName, Rejection,
-    SAVED_NAMES_MAX, SavedRefusal, SetId, SetOwner, State, TAGS_MAX, Token, UNIQUE_TAG, Version,
+    AddChildren, AttemptEnd, CHILDREN_MAX, CallEffect, ChildCounts, ChildRow, CommandReply, Growth,
+    JobNumber, JobState, LeaseRef, NewJob, PARENT_TAG, QueueName, Rejection, SAVED_NAMES_MAX,
+    SavedRefusal, SetId, SetOwner, State, TAGS_MAX, Token, UNIQUE_TAG, Version,
     WAIT_TIMEOUT_MS_MAX,
-    jobs::enqueue::ValidatedJobs,
+    jobs::enqueue::{AddJobs, ValidatedJobs},
     model::{children::ChildSet, job::AttemptFlags},
     state::FoundJobOrTombstone,
 };
@@ -80,7 +80,6 @@ impl State {
     pub(crate) fn add_children(
         &mut self,
         mut page: AddChildren,
-        changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
         let (parent, set) = match self.target_of(&page)? {
             Target::Repeat(reply) => return Ok(reply),
@@ -93,15 +92,18 @@ impl State {
         let (queues, children) = self.check_children(&mut page, parent, set, counts)?;
         let parent = match (&page.owner, parent) {
             (SetOwner::Lease(token), Some(parent)) => {
-                self.start(&LeaseRef { job: page.parent.clone(), token: *token }, changes)?;
+                self.start(&LeaseRef { job: page.parent.clone(), token: *token })?;
                 self.job_mut(parent).flag_last_attempt(AttemptFlags::ADVANCED);
                 self.extend_age(parent);
                 parent
             }
             (SetOwner::Batch(queue), None) => {
-                let (number, batch) = (self.next_job, vec![page.batch_job(queue)]);
-                let batch = self.validate_jobs(batch, Vec::new(), &[])?;
-                self.enqueue(batch, &[], &page.add.private_queues, changes);
+                let number = self.next_job;
+                let private_queues = page.add.private_queues.clone();
+                let batch =
+                    AddJobs { private_queues, ..AddJobs::plain(vec![page.batch_job(queue)]) };
+                let batch = self.validate_jobs(batch)?;
+                self.enqueue(batch);
                 self.job_mut(number).content_hash = page.batch_hash();
                 number
             }
@@ -109,7 +111,7 @@ impl State {
         };
         let id = set.unwrap_or_else(|| self.create_set(parent, &page));
         let first = self.next_job.0;
-        let children = self.enqueue(children, &[], &page.add.private_queues, changes);
+        let children = self.enqueue(children);
         let mut added = counts.added;
         for (number, child) in (first..).zip(children) {
             let (job, queue) = (JobNumber(number), child.queue);
@@ -126,7 +128,7 @@ impl State {
             }
         });
         self.record_queues(id, &queues);
-        self.settle_set(id, changes);
+        self.settle_set(id);
         Ok(self.child_set(id).expect("the set was just edited").reply(CallEffect::First))
     }
 
@@ -264,7 +266,9 @@ impl State {
         let queues = jobs.iter().map(|job| &job.queue).collect::<BTreeSet<_>>();
         let queues = queues.into_iter().cloned().collect();
         self.check_depth(set.or_else(|| Some(self.set_of_child(parent?)?.0)), &queues)?;
-        let children = self.validate_jobs(jobs, conditions, &[]).map_err(|mut rejection| {
+        let private_queues = page.add.private_queues.clone();
+        let add = AddJobs { jobs, conditions, modes: Vec::new(), private_queues };
+        let children = self.validate_jobs(add).map_err(|mut rejection| {
             if let Rejection::Invalid { index, .. } = &mut rejection {
                 *index += skipped;
             }

@@ -1,7 +1,7 @@
 //! Cancels, retries, drops or evicts the rows of a set, one per step (guarantees, rule 9).
 
 use crate::{
-    Change, CommandReply, Dependencies, JobNumber, JobState, SetId, State,
+    CommandReply, Dependencies, JobNumber, JobState, SetId, State,
     model::children::{ChildSet, LARGE_SET_BYTES, Sweep},
 };
 
@@ -10,24 +10,19 @@ const PARENTS_SEARCHED: usize = 2000;
 
 impl State {
     /// Takes a step of a sweep that cancels jobs. These come before dependents, so that a callback follows the last child.
-    pub(crate) fn cancel_next_child(&mut self, changes: &mut Vec<Change>) -> bool {
+    pub(crate) fn cancel_next_child(&mut self) -> bool {
         let parent = self.indexes.children.cancelling.first().copied();
-        parent.is_some_and(|parent| self.sweep(parent, ChildSet::is_cancelling, changes))
+        parent.is_some_and(|parent| self.sweep(parent, ChildSet::is_cancelling))
     }
 
     /// Takes a step of another sweep. These come after purges, so that all rows are current.
-    pub(crate) fn sweep_next_row(&mut self, changes: &mut Vec<Change>) -> bool {
+    pub(crate) fn sweep_next_row(&mut self) -> bool {
         let parent = self.indexes.children.sweeping.first().copied();
-        parent.is_some_and(|parent| self.sweep(parent, ChildSet::is_sweeping, changes))
+        parent.is_some_and(|parent| self.sweep(parent, ChildSet::is_sweeping))
     }
 
     /// Handles the next row of a parent's newest matching set, or ends that set's sweep.
-    fn sweep(
-        &mut self,
-        parent: JobNumber,
-        matches: fn(&ChildSet) -> bool,
-        changes: &mut Vec<Change>,
-    ) -> bool {
+    fn sweep(&mut self, parent: JobNumber, matches: fn(&ChildSet) -> bool) -> bool {
         let set = self.families[&parent].sets.iter().rfind(|set| matches(set));
         let Some((rev, (sweep, from))) = set.and_then(|set| Some((set.rev, set.sweep?))) else {
             return false;
@@ -39,23 +34,23 @@ impl State {
                 self.remove_set(id);
             } else {
                 self.edit_set(id, |set| set.sweep = None);
-                self.settle_set(id, changes);
+                self.settle_set(id);
             }
             return true;
         };
         self.edit_set(id, |set| set.sweep = Some((sweep, key.1 + 1)));
         match (sweep, end) {
             (Sweep::Cancel | Sweep::Drop, None) => {
-                let was_purged = self.clear(child, changes);
+                let was_purged = self.clear(child);
                 if !was_purged {
-                    self.cancel_job(child, changes);
+                    self.cancel_job(child);
                 }
             }
             (Sweep::Cancel, Some(JobState::Failed)) => self.edit_sets(child, ChildSet::cancel),
             (Sweep::Retry, Some(end))
                 if end != JobState::Completed && self.can_run_again(child) =>
             {
-                self.requeue(child, Dependencies::Await, changes);
+                self.requeue(child, Dependencies::Await);
             }
             _ => {}
         }

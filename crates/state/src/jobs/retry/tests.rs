@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::{
-    Action, Cancel, ClaimedJob, Command, Complete, Fail, Grant, GroupName, Heartbeat,
+    Action, Cancel, Change, ClaimedJob, Command, Complete, Fail, Grant, GroupName, Heartbeat,
     HeartbeatItem, HeartbeatItemStatus, JobOrTombstone, JobState, JobView, Limits, NewJob,
     OnDependencyFailure, Patch, QueueName, Retry, SetQueue,
     state::tests::{Fixture, held, id_of, job, job_in},

@@ -37,9 +37,9 @@ fn kinds(seen: &[Transition]) -> Vec<TransitionKind> {
 fn transitions_are_built_only_on_request() {
     let mut fixture = Fixture::new();
     fixture.add(job("a")).unwrap();
-    assert_eq!(fixture.state.transitions, None);
+    assert_eq!(fixture.state.effects.transitions, None);
     assert_eq!(kinds(&add(&mut fixture, job("b"))), [TransitionKind::Added]);
-    assert_eq!(fixture.state.transitions, None);
+    assert_eq!(fixture.state.effects.transitions, None);
 }
 
 #[test]

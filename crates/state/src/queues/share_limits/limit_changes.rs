@@ -74,7 +74,7 @@ impl State {
     }
 
     /// Gives a changed limit to the next share, or ends the change. Returns `false` if there is no change.
-    pub(crate) fn continue_limit_change(&mut self, changes: &mut Vec<Change>) -> bool {
+    pub(crate) fn continue_limit_change(&mut self) -> bool {
         let Some((queue, change)) = self.limit_changes.get_min().cloned() else { return false };
         let next = self.indexes.share_loads.busy_after(&queue, change.last_done.as_ref());
 
@@ -93,7 +93,7 @@ impl State {
         };
 
         if has_opened {
-            changes.push(Change::Opened { queue });
+            self.effects.changes.push(Change::Opened { queue });
         }
         true
     }

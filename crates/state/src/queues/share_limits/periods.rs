@@ -191,10 +191,11 @@ impl State {
     }
 
     /// Updates the next share after a change of its rate. Returns `false` if there is none.
-    pub(crate) fn update_next_share(&mut self, changes: &mut Vec<Change>) -> bool {
+    pub(crate) fn update_next_share(&mut self) -> bool {
         let Some((queue, done)) = self.rate_changes.get_min().cloned() else { return false };
         if let Some(share) = self.share_after(&queue, done.as_ref()) {
-            changes.extend(self.set_share_times(&share, self.current_times(&share)));
+            let change = self.set_share_times(&share, self.current_times(&share));
+            self.effects.changes.extend(change);
             self.rate_changes.insert(queue, Some(share.1));
         } else {
             self.rate_changes.remove(&queue);

@@ -71,7 +71,7 @@ fn successors_of_a_lost_cluster_never_reuse_tokens() {
     let backup = |clock_ms| {
         let mut fixture = Fixture::new();
         fixture.add(job("1")).unwrap();
-        let succeeded = std::mem::take(&mut fixture.state).succeeded(WallMs(clock_ms));
+        let succeeded = take(&mut fixture.state).succeeded(WallMs(clock_ms));
         succeeded.map(|state| {
             fixture.state = state;
             fixture.claim().token.0

@@ -339,8 +339,9 @@ impl Generator {
                     .extend(self.recent(8, |families| &families.sets).map(Command::EvictRows));
             }
             10 => {
-                return commands
-                    .extend(self.recent(4, |families| &families.ended).map(Command::CancelByToken));
+                return commands.extend(
+                    self.recent(4, |families| &families.ended).map(Command::CancelByToken),
+                );
             }
             11 => {
                 let signal = Signal { job, name, value: "1".into() };

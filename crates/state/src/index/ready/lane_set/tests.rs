@@ -67,8 +67,9 @@ fn claim_within(
     edit(&mut with);
     // Not through `apply`, whose check of the invariants may rebuild the indexes.
     OPERATIONS.set(0);
-    let reply = fixture.state.claim(&with.claim, &with.capacity, &mut Vec::new());
+    let reply = fixture.state.claim(&with.claim, &with.capacity);
     let operations = OPERATIONS.get();
+    fixture.state.effects.changes.clear();
     let Ok(CommandReply::Claimed(jobs)) = reply else { panic!("{reply:?}") };
     assert!((jobs.len()..=most).contains(&operations), "{operations} operations, {most} allowed");
     invariants::check(&fixture.state).unwrap();
