@@ -40,8 +40,8 @@ const POLLERS_WITHIN: Duration = Duration::from_secs(1);
 /// How long the other voters may take for that, if a stale response is enough.
 const POLLERS_WITHIN_STALE: Duration = Duration::from_millis(200);
 
-/// A cheap handle to a running node; clones share the node. Every call works on any node, because a follower forwards
-/// it to the leader. Without a leader the call waits, at most for its `hold`.
+/// A cheap handle to a running node; clones share the node. Every call works on any node, because a
+/// follower forwards it to the leader. Without a leader the call waits, at most for its `hold`.
 #[derive(Debug, Clone)]
 pub struct Handle {
     shutdown_guard: Arc<ShutdownGuard>,
@@ -53,7 +53,8 @@ pub struct Handle {
 #[derive(Debug)]
 struct ShutdownGuard {
     node: Arc<Node>,
-    /// The times of the node's problems. They aren't a part of the node, because finding problems takes the whole node.
+    /// The times of the node's problems. They aren't a part of the node, because finding problems
+    /// takes the whole node.
     start_times: Arc<ProblemStartTimes>,
 }
 
@@ -106,13 +107,15 @@ impl Handle {
     }
 
     pub(super) fn require_running(&self) -> Result<(), Unavailable> {
-        let is_open = self.shared().lifecycle.phase() < Phase::Stopping;
-        is_open.then_some(()).ok_or(Unavailable::NotApplied(NotAppliedReason::ShuttingDown))
+        if self.shared().lifecycle.phase() >= Phase::Stopping {
+            return Err(Unavailable::NotApplied(NotAppliedReason::ShuttingDown));
+        }
+        Ok(())
     }
 
-    /// Executes commands. Each command succeeds or fails on its own, but they share one entry if they fit. Returns one
-    /// outcome for each, in the same order. The node can safely repeat a command, because each command has its
-    /// identity.
+    /// Executes commands. Each command succeeds or fails on its own, but they share one entry if
+    /// they fit. Returns one outcome for each, in the same order. The node can safely repeat a
+    /// command, because each command has its identity.
     pub async fn submit(
         &self,
         commands: Vec<Command>,
@@ -121,6 +124,7 @@ impl Handle {
         self.require_running()?;
         self.node().sessions.record_holders(&commands);
         self.node().suspect_workers.record_holders(&commands);
+
         let submitted = self.node().requests.submit(&commands, Instant::now() + hold).await;
         let Err(
             refusal @ Unavailable::NotApplied(
@@ -130,11 +134,13 @@ impl Handle {
         else {
             return submitted;
         };
+
+        // A full cluster still acknowledges adds that it has already applied.
         Box::pin(self.repeated_adds(&commands, hold)).await.ok_or(refusal)
     }
 
-    /// The outcomes of commands that all repeat earlier adds. A caller that lost its response must not be told that its jobs
-    /// were refused (S3).
+    /// The outcomes of commands that all repeat earlier adds. A caller that lost its response must
+    /// not be told that its jobs were refused (S3).
     async fn repeated_adds(&self, commands: &[Command], hold: Duration) -> Option<Vec<Outcome>> {
         let repeated = |state: &State| {
             let outcome = |response| Outcome { rev: state.rev(), result: Ok(response) };
@@ -153,31 +159,35 @@ impl Handle {
         *self.node().requests.admission().limits()
     }
 
-    /// Claims, and waits up to `wait` for a job; `hold` is separate from that. No other caller knows the claim's
-    /// request id. Dropping the future cancels the claim. A job that is granted too late is released, and its
-    /// attempt doesn't count. The response never has lost jobs, because a first claim has no jobs to lose.
+    /// Claims, and waits up to `wait` for a job; `hold` is separate from that. No other caller
+    /// knows the claim's request id. Dropping the future cancels the claim. A job that is granted
+    /// too late is released, and its attempt doesn't count. The response never has lost jobs,
+    /// because a first claim has no jobs to lose.
     pub async fn claim(
         &self,
         claim: impl Into<RankedClaim>,
         wait: Duration,
         hold: Duration,
     ) -> Result<Outcome, Unavailable> {
-        let (mut claim, wait_until) = (claim.into(), Instant::now() + wait);
+        let mut claim = claim.into();
+        let wait_until = Instant::now() + wait;
+
         loop {
             let mut outcome = self.claim_as(claim.clone(), wait_until, hold, false).await?;
-            // An earlier attempt of this node was granted these jobs and gave them back, and a later attempt learned
-            // so. So this request id is used up.
             if !drop_lost(&mut outcome) || Instant::now() >= claimed_by(wait_until, hold) {
                 return Ok(outcome);
             }
+
+            // The response had only lost jobs: an earlier attempt of this node was granted them and
+            // released them. So this request id is used up.
             let fresh_id = RequestId::parse(&self.fresh_id()).expect("a fresh id is a name");
             claim.with.claim.request_id = fresh_id;
         }
     }
 
-    /// Like [`Handle::claim`], for a caller that named the request id and may send the claim again, to this node or
-    /// another. A job that is granted too late for this call is kept for the next call, because releasing it could end
-    /// a lease that its holder relies on (S8).
+    /// Like [`Handle::claim`], for a caller that named the request id and may send the claim again,
+    /// to this node or another. A job that is granted too late for this call is kept for the next
+    /// call, because releasing it could end a lease that its holder relies on (S8).
     pub async fn claim_named(
         &self,
         claim: impl Into<RankedClaim>,
@@ -187,27 +197,32 @@ impl Handle {
         self.claim_as(claim.into(), Instant::now() + wait, hold, true).await
     }
 
-    /// Ends jobs of a worker and claims its next jobs in one step, without waiting for a job. `is_named` says whether the
-    /// caller named the claim's request id, and may repeat the call. Returns one outcome for each end, the claimed jobs, and the revision after the claim.
-    /// There are none if all ends are refused, or if the claim is. Otherwise like [`Handle::submit`].
+    /// Ends jobs of a worker and claims its next jobs in one step, without waiting for a job.
+    /// `client_may_retry` says whether the caller chose the claim's request id, and so may repeat
+    /// the call. Returns one outcome for each end, the claimed jobs, and the revision after the
+    /// claim. No jobs are claimed if all ends are refused, or if the claim is refused. Otherwise
+    /// like [`Handle::submit`].
     pub async fn end_and_claim(
         &self,
         ends: Vec<Command>,
         claim: impl Into<RankedClaim>,
         hold: Duration,
-        is_named: bool,
+        client_may_retry: bool,
     ) -> Result<(Vec<Outcome>, Vec<ClaimedJob>, Rev), Unavailable> {
         self.require_running()?;
-        let (node, claim) = (self.node(), claim.into());
+        let node = self.node();
+        let claim = claim.into();
+
         node.sessions.record_holders(&ends);
         node.suspect_workers.record_holders(&ends);
         node.sessions.record_claim(&claim.with.claim);
         node.suspect_workers.record(&claim.with.claim.worker);
+
         let deadline = Instant::now() + hold;
         let (ended, mut claimed, rev) =
-            node.claims.end_and_claim(ends, claim, deadline, is_named).await?;
-        if !is_named {
-            // An earlier attempt of this node was granted these jobs and gave them back.
+            node.claims.end_and_claim(ends, claim, deadline, client_may_retry).await?;
+        if !client_may_retry {
+            // An earlier attempt of this node was granted the lost jobs and released them.
             claimed.retain(|job| matches!(job, ClaimedJob::Granted(_)));
         }
         Ok((ended, claimed, rev))
@@ -218,12 +233,12 @@ impl Handle {
         claim: RankedClaim,
         wait_until: Instant,
         hold: Duration,
-        may_come_again: bool,
+        client_may_retry: bool,
     ) -> Result<Outcome, Unavailable> {
         self.require_running()?;
         self.node().sessions.record_claim(&claim.with.claim);
         self.node().suspect_workers.record(&claim.with.claim.worker);
-        self.node().claims.claim(claim, self.caller, wait_until, hold, may_come_again).await
+        self.node().claims.claim(claim, self.caller, wait_until, hold, client_may_retry).await
     }
 
     /// Reads the state. `view` runs under the state's lock, so keep it short.
@@ -273,15 +288,16 @@ impl Handle {
         }
     }
 
-    /// Waits until a job has ended or is gone, `wait` has passed, or this node ends all waits ([`Handle::allows_long_polls`]).
-    /// The caller then reads the job. Takes one of the slots for waiting calls.
+    /// Waits until a job has ended or is gone, `wait` has passed, or this node ends all waits
+    /// ([`Handle::allows_long_polls`]). The caller then reads the job. Takes one of the slots for
+    /// waiting calls.
     pub async fn ended(&self, job: &JobId, wait: Duration) -> Result<(), Unavailable> {
         let watchers = self.shared().observers.job_ends();
         self.watch_job(watchers, job, wait, |machine| machine.has_ended(job)).await
     }
 
-    /// Like [`Handle::ended`], until `has_changed`. That is checked whenever the job's state or progress, or the state of one of
-    /// its children, may have changed.
+    /// Like [`Handle::ended`], until `has_changed`. That is checked whenever the job's state or
+    /// progress, or the state of one of its children, may have changed.
     pub async fn changed(
         &self,
         job: &JobId,
@@ -317,7 +333,8 @@ impl Handle {
         Ok(())
     }
 
-    /// The workers that ask for jobs, or did so recently, by name. Includes the workers that the leader knows.
+    /// The workers that ask for jobs, or did so recently, by name. Includes the workers that the
+    /// leader knows.
     pub async fn pollers(&self) -> Vec<PollingWorker> {
         match self.node().routing.route() {
             Route::There { leader, .. } => self.pollers_with(vec![leader], POLLERS_WITHIN).await,
@@ -325,8 +342,8 @@ impl Handle {
         }
     }
 
-    /// Like [`Handle::pollers`], with the workers of all voters that respond. The leader doesn't see the claims that find a
-    /// job at once through a follower.
+    /// Like [`Handle::pollers`], with the workers of all voters that respond. The leader doesn't
+    /// see the claims that find a job at once through a follower.
     pub async fn pollers_everywhere(&self, consistency: Consistency) -> Vec<PollingWorker> {
         let mut voters = self.shared().peers.voters();
         voters.retain(|voter| {
@@ -404,7 +421,8 @@ impl Handle {
         self.node().shared.replica.status().borrow().cluster_id
     }
 
-    /// The term of [`Handle::leader`]. Unlike the term in [`Handle::status`], it may not be on this node's disk yet.
+    /// The term of [`Handle::leader`]. Unlike the term in [`Handle::status`], it may not be on this
+    /// node's disk yet.
     pub fn leader_term(&self) -> u64 {
         self.node().routing.view().borrow().term
     }
@@ -424,7 +442,8 @@ impl Handle {
         self.shared().clock.wall_ms()
     }
 
-    /// How far a client's time is from the present, ms. Until the voters agree, this machine's clock may be the right one.
+    /// How far a client's time is from the present, ms. Until the voters agree, this machine's
+    /// clock may be the right one.
     pub(crate) fn distance_from_present_ms(&self, client_ms: u64) -> u64 {
         let clock = &self.shared().agreed_clock;
         let distance_ms = client_ms.abs_diff(self.wall_ms());
@@ -439,20 +458,23 @@ impl Handle {
         self.node().health.wait_for_present(Instant::now() + Duration::from_secs(1)).await;
     }
 
-    /// Reads Raft's status, and the last applied index with the queue's hash chain there. That index may be ahead of
-    /// the status. Cheap enough for a thousand calls each second (simulation).
+    /// Reads Raft's status, and the last applied index with the queue's hash chain there. That
+    /// index may be ahead of the status. Cheap enough for a thousand calls each second
+    /// (simulation).
     pub fn inspect<T>(&self, view: impl FnOnce(&raft::Status, (raft::LogIndex, u128)) -> T) -> T {
         let hash = self.shared().replica.read_machine_with_index(Machine::hash);
         view(&self.shared().replica.status_now(), hash)
     }
 
-    /// The last index that is on this node's disk. The simulation uses it to count what a majority has.
+    /// The last index that is on this node's disk. The simulation uses it to count what a majority
+    /// has.
     pub fn synced_index(&self) -> raft::LogIndex {
         self.shared().replica.synced_index()
     }
 
-    /// Waits until this node can't continue (its disk failed, or it met an entry that it doesn't know) and returns the
-    /// reason. The process must then exit. Never returns while the node runs, nor after [`Handle::stop`].
+    /// Waits until this node can't continue (its disk failed, or it met an entry that it doesn't
+    /// know) and returns the reason. The process must then exit. Never returns while the node runs,
+    /// nor after [`Handle::stop`].
     pub async fn failed(&self) -> String {
         let mut status = self.shared().replica.status();
         let failure = match status.wait_for(|status| status.failure.is_some()).await {
@@ -477,8 +499,9 @@ impl Handle {
         })
     }
 
-    /// Rewrites this node's files without the data of the jobs that were discarded before the call. It may take minutes, and the
-    /// caller sets the timeout. The compaction continues if the future is dropped.
+    /// Rewrites this node's files without the data of the jobs that were discarded before the call.
+    /// It may take minutes, and the caller sets the timeout. The compaction continues if the future
+    /// is dropped.
     ///
     /// # Errors
     /// Like [`Handle::read`]. The inner error is the reason why such data may remain.
@@ -497,7 +520,8 @@ impl Handle {
     }
 }
 
-/// Drops the granted jobs that are no longer held. Returns `true` if there were jobs and none is left.
+/// Drops the granted jobs that are no longer held. Returns `true` if there were jobs and none is
+/// left.
 fn drop_lost(outcome: &mut Outcome) -> bool {
     let Ok(CommandReply::Claimed(jobs)) = &mut outcome.result else { return false };
     let had_some = !jobs.is_empty();

@@ -1,4 +1,5 @@
-//! A claim at the leader: it is proposed if there is a job for it, and otherwise joins the wait list.
+//! A claim at the leader: it is proposed if there is a job for it, and otherwise joins the wait
+//! list.
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
@@ -20,8 +21,8 @@ use crate::node::{
     shared::Shared,
 };
 
-/// How often the claim of a draining worker checks whether the worker still drains, because nothing wakes
-/// the claim for that.
+/// How often the claim of a draining worker checks whether the worker still drains, because nothing
+/// wakes the claim for that.
 const DRAINING_PAUSE: Duration = Duration::from_secs(1);
 
 /// The claims that this node handles as the leader.
@@ -42,7 +43,7 @@ enum JobSearchResult {
     /// There was a job, but other claims were faster.
     LostRace,
     /// The claim has an outcome.
-    Answer(Outcome),
+    Outcome(Outcome),
 }
 
 impl ClaimsAtLeader {
@@ -75,22 +76,26 @@ impl ClaimsAtLeader {
         route: &Route,
         claimant: &mut PendingClaim<E>,
     ) -> Result<Outcome, AttemptError> {
-        if let JobSearchResult::Answer(outcome) = self.propose_if_job_ready(claimant, None).await? {
+        if let JobSearchResult::Outcome(outcome) = self.propose_if_job_ready(claimant, None).await?
+        {
             return Ok(outcome);
         }
         if !claimant.has_wait_left() {
             return self.respond_empty(claimant).await;
         }
+
         let mut waiter = self.waiting.join(&claimant.claim)?;
         claimant.has_waited = true;
-        if let Some(reported) = claimant.begins_to_wait.take() {
+        if let Some(begins_to_wait) = claimant.begins_to_wait.take() {
             // Ignores errors: if the caller is gone, the claim is abandoned before its next search.
-            let _ = reported.send(());
+            let _ = begins_to_wait.send(());
         }
+
+        // Search after every wake-up, until the claim gets a job or its wait ends.
         while claimant.has_wait_left() {
             waiter.start_waiting();
             match self.propose_if_job_ready(claimant, Some(&waiter)).await? {
-                JobSearchResult::Answer(outcome) => {
+                JobSearchResult::Outcome(outcome) => {
                     leave(waiter, &outcome);
                     return Ok(outcome);
                 }
@@ -98,17 +103,20 @@ impl ClaimsAtLeader {
                 JobSearchResult::Nothing => {
                     let mut until = claimant.wait_until;
                     let worker = &claimant.claim.with.claim.worker;
-                    let (is_draining, is_kept_free) = self.replica.read_machine(|machine| {
+                    let (is_draining, is_reserved) = self.replica.read_machine(|machine| {
                         let state = machine.state();
                         (state.is_draining(worker), state.is_kept_free(worker))
                     });
+
                     if is_draining {
                         waiter.leave_and_pass_wake_ups();
                         until = until.min(Instant::now() + DRAINING_PAUSE);
                     } else {
-                        waiter.keep_waiting(is_kept_free);
+                        waiter.keep_waiting(is_reserved);
                     }
-                    if is_draining || is_kept_free {
+
+                    // Only a claim whose worker can take a new job goes on standby.
+                    if is_draining || is_reserved {
                         self.wait_in(&waiter, route, claimant, until).await?;
                     } else if let Some(outcome) = self.stand_by(&waiter, route, claimant).await? {
                         leave(waiter, &outcome);
@@ -117,6 +125,7 @@ impl ClaimsAtLeader {
                 }
             }
         }
+
         drop(waiter);
         self.respond_empty(claimant).await
     }
@@ -131,8 +140,8 @@ impl ClaimsAtLeader {
         self.replica.read_machine(|machine| would_grant(machine.state(), claim))
     }
 
-    /// Proposes the claim if there is a job for it. Meanwhile the claim isn't in the wait list, so new jobs wake
-    /// other claims.
+    /// Proposes the claim if there is a job for it. Meanwhile the claim isn't in the wait list, so
+    /// new jobs wake other claims.
     async fn propose_if_job_ready<E>(
         &self,
         claimant: &PendingClaim<E>,
@@ -141,39 +150,45 @@ impl ClaimsAtLeader {
         if !self.would_grant(&claimant.claim) {
             return Ok(JobSearchResult::Nothing);
         }
-        if let Some(waiter_handle) = waiter {
-            waiter_handle.leave_while_proposing();
+        if let Some(waiter) = waiter {
+            waiter.leave_while_proposing();
         }
+
         let outcome = self.propose(claimant).await?;
         Ok(if has_no_jobs(&outcome) {
             JobSearchResult::LostRace
         } else {
-            JobSearchResult::Answer(outcome)
+            JobSearchResult::Outcome(outcome)
         })
     }
 
-    /// Waits like [`Self::wait_in`], but meanwhile the claim may join the entry of an add. Returns its outcome there, unless that is empty.
+    /// Waits like [`Self::wait_in`], but meanwhile the claim may join the entry of an add. Returns
+    /// the claim's outcome in that entry, unless it has no jobs.
     async fn stand_by<E>(
         &self,
         waiter: &WaiterHandle,
         route: &Route,
         claimant: &mut PendingClaim<E>,
     ) -> Result<Option<Outcome>, AttemptError> {
-        let (until, deadline) = (claimant.wait_until, claimant.deadline);
+        let until = claimant.wait_until;
+        let deadline = claimant.deadline;
         let (standby, receiver) =
             StandbyClaim::new(claimant.commands.clone(), claimant.claim.with.claim.max, deadline);
         waiter.set_standby(Some((standby, claimant.caller.clone())));
+
         let mut proposed = pin!(receiver.outcome());
         let (waited, attempt) = tokio::select! {
             biased;
             waited = self.wait_in(waiter, route, claimant, until) => {
-                // If the claim is in an entry already, its jobs must still be delivered or released.
+                // If the claim is in an entry already, its jobs must still be delivered or
+                // released.
                 waiter.set_standby(None);
                 let unknown = Some(Err(AttemptError::Unknown));
                 (waited, timeout_at(deadline, proposed).await.unwrap_or(unknown))
             }
             attempt = &mut proposed => (Ok(()), attempt),
         };
+
         match attempt.transpose()?.map(|outcomes| self.grants.response_of(outcomes)) {
             Some(outcome) if !has_no_jobs(&outcome) => Ok(Some(outcome)),
             _ => waited.map(|()| None),
@@ -188,11 +203,11 @@ impl ClaimsAtLeader {
         claimant: &mut PendingClaim<E>,
         until: Instant,
     ) -> Result<(), AttemptError> {
-        let is_clients = matches!(claimant.caller, Caller::Client(_));
+        let is_from_client = matches!(claimant.caller, Caller::Client(_));
         tokio::select! {
             biased;
             () = self.routing.rerouted(route) => Err(AttemptError::NotProposed),
-            () = self.lifecycle.reached(Phase::Draining), if is_clients => Err(AttemptError::NotProposed),
+            () = self.lifecycle.reached(Phase::Draining), if is_from_client => Err(AttemptError::NotProposed),
             () = claimant.reply.closed() => Ok(()),
             () = waiter.woken() => Ok(()),
             () = sleep_until(until) => Ok(()),
@@ -209,7 +224,8 @@ impl ClaimsAtLeader {
         Ok(empty)
     }
 
-    /// The empty response, from a linearizable read, and whether the claim would get another one.
+    /// The empty response, from a linearizable read, and whether the claim would be granted a job
+    /// now.
     pub(super) async fn read_empty(
         &self,
         claim: &RankedClaim,
@@ -219,6 +235,7 @@ impl ClaimsAtLeader {
         if barrier != Ok(true) {
             return Err(AttemptError::NotProposed);
         }
+
         let (would_grant, rev) = self
             .replica
             .read_machine(|machine| (would_grant(machine.state(), claim), machine.state().rev()));

@@ -55,7 +55,7 @@ pub(crate) struct PendingClaim<E> {
     /// Whether the claim waited for a job in the last attempt.
     pub(crate) has_waited: bool,
     /// Whether the client named the claim and may send it again.
-    pub(crate) may_come_again: bool,
+    pub(crate) client_may_retry: bool,
     /// Set when the sending node has sent the claim again. Jobs granted to this claim then belong to the
     /// new claim.
     pub(crate) is_superseded: Arc<AtomicBool>,
@@ -69,7 +69,7 @@ impl<E> PendingClaim<E> {
 
     /// Whether nobody needs the result: the caller has gone, and there is nothing to release.
     pub(super) fn is_unneeded(&self, retry: RetryState) -> bool {
-        self.is_abandoned() && (!retry.may_be_proposed() || self.may_come_again)
+        self.is_abandoned() && (!retry.may_be_proposed() || self.client_may_retry)
     }
 
     /// Whether the claim should still wait for a job.

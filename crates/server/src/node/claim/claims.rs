@@ -1,8 +1,8 @@
-//! Claims and long polls. They wait at the leader. A follower sends a claim there with the rest of its wait,
-//! and sends it again when the leader changes.
+//! Claims and long polls. They wait at the leader. A follower sends a claim there with the rest of
+//! its wait, and sends it again when the leader changes.
 //!
-//! A claim's caller may go away at any moment. The claim then goes on in a task of its own, which cancels it,
-//! and releases jobs that were granted too late.
+//! A claim's caller may go away at any moment. The claim then goes on in a task of its own, which
+//! cancels it, and releases jobs that were granted too late.
 
 use std::{mem, sync::Arc, time::Duration};
 
@@ -36,7 +36,8 @@ pub(crate) struct ClaimRouter {
 }
 
 impl ClaimRouter {
-    /// `first_ticket` is random, so that a restarted node doesn't reuse the tickets of its earlier run.
+    /// `first_ticket` is random, so that a restarted node doesn't reuse the tickets of its earlier
+    /// run.
     pub(crate) fn new(
         shared: &Shared,
         routing: &Arc<Routing>,
@@ -98,7 +99,7 @@ impl ClaimRouter {
         &self.received
     }
 
-    /// Claims for a client of this node. Dropping the future cancels the claim. `may_come_again`
+    /// Claims for a client of this node. Dropping the future cancels the claim. `client_may_retry`
     /// decides what happens to a job that the client doesn't take.
     pub(crate) async fn claim(
         self: &Arc<Self>,
@@ -106,10 +107,11 @@ impl ClaimRouter {
         caller_id: CallerId,
         wait_until: Instant,
         hold: Duration,
-        may_come_again: bool,
+        client_may_retry: bool,
     ) -> Result<Outcome, Unavailable> {
         let commands = EncodedCommands::one(&claim.command());
         self.requests.check_memory(&commands)?;
+
         let permit = self.requests.admission().admit_claim(commands.bytes);
         let _permit = permit.map_err(Unavailable::NotApplied)?;
         let may_wait = wait_until > Instant::now();
@@ -120,6 +122,7 @@ impl ClaimRouter {
             may_wait,
         );
         let _allowance = allowance.map_err(Unavailable::NotApplied)?;
+
         let claim = Arc::new(claim);
         let _waiting = self.workers.enter(&claim);
         let (reply, response) = oneshot::channel();
@@ -133,35 +136,39 @@ impl ClaimRouter {
             reply,
             begins_to_wait: None,
             has_waited: false,
-            may_come_again,
+            client_may_retry,
             is_superseded: Arc::default(),
         };
+
         self.lifecycle.run_to_end(Arc::clone(self).run(claimant)).await;
         Ok(response.await.map_err(|_| Unavailable::OutcomeUnknown)??.take())
     }
 
-    /// Ends jobs of a worker and claims its next jobs in the same entry, without waiting for a job. Returns the outcome
-    /// of each end, the claimed jobs, and the revision after the claim. If the claim isn't admitted, or all ends are refused, there are no jobs.
+    /// Ends jobs of a worker and claims its next jobs in the same entry, without waiting for a job.
+    /// Returns the outcome of each end, the claimed jobs, and the revision after the claim. If the
+    /// claim isn't admitted, or all ends are refused, there are no jobs.
     pub(crate) async fn end_and_claim(
         self: &Arc<Self>,
         ends: Vec<Command>,
         claim: RankedClaim,
         deadline: Instant,
-        may_come_again: bool,
+        client_may_retry: bool,
     ) -> Result<(Vec<Outcome>, Vec<ClaimedJob>, Rev), Unavailable> {
         let mut commands = ends;
         commands.push(claim.into_command());
 
-        let claims = Arc::clone(self);
-        let unwanted = if may_come_again { ReleaseScope::Nothing } else { ReleaseScope::All };
+        let router = Arc::clone(self);
+        let release_scope =
+            if client_may_retry { ReleaseScope::Nothing } else { ReleaseScope::All };
         // If the caller goes away, the delivery is dropped, which releases its jobs.
         let ending = self.lifecycle.run_to_end(async move {
-            let (ended, claimed) = claims.end_and_claim_now(&commands, deadline).await?;
-            Ok::<_, Unavailable>((ended, claims.grants.delivery(claimed, unwanted, Arc::default())))
+            let (ended, claimed) = router.end_and_claim_now(&commands, deadline).await?;
+            let delivery = router.grants.delivery(claimed, release_scope, Arc::default());
+            Ok::<_, Unavailable>((ended, delivery))
         });
-        let (ended, claimed) = ending.await?;
+        let (ended, delivery) = ending.await?;
 
-        let Outcome { rev, result } = claimed.take();
+        let Outcome { rev, result } = delivery.take();
         let claimed = match result {
             Ok(CommandReply::Claimed(claimed)) => claimed,
             // The worker's next claim is refused for the same reason, and then gets the error.
@@ -190,9 +197,10 @@ impl ClaimRouter {
             }
             ended => ended?,
         };
+
         let mut claimed = ended.pop().expect("an entry answers each of its commands");
         self.grants.cut(&mut claimed);
-        if ended.iter().all(|ended| ended.result.is_err())
+        if ended.iter().all(|outcome| outcome.result.is_err())
             && let Ok(CommandReply::Claimed(jobs)) = &mut claimed.result
         {
             self.grants.refuse(&mem::take(jobs));
@@ -200,16 +208,18 @@ impl ClaimRouter {
         Ok((ended, claimed))
     }
 
-    /// Handles a claim until it has an outcome, at whichever node leads, even if the caller goes away.
+    /// Handles a claim until it has an outcome, at whichever node leads, even if the caller goes
+    /// away.
     async fn run(self: Arc<Self>, mut claimant: PendingClaim<Unavailable>) {
         let mut retry = RetryState::default();
         let result = self.claim_at_current_leader(&mut claimant, &mut retry).await;
-        let unwanted =
+        let release_scope =
             if retry.may_be_proposed() { ReleaseScope::All } else { ReleaseScope::Fresh };
-        self.grants.deliver(claimant, result, unwanted);
+        self.grants.deliver(claimant, result, release_scope);
     }
 
-    /// Claims at the current leader, repeatedly, until there is an outcome or the time is up.
+    /// Claims at the current leader, and retries until there is an outcome or the deadline has
+    /// passed.
     pub(crate) async fn claim_at_current_leader(
         &self,
         claimant: &mut PendingClaim<Unavailable>,
@@ -225,6 +235,7 @@ impl ClaimRouter {
             let Some(route) = self.routing.route_by(held_until).await else {
                 return Err(self.requests.timeout_error(*retry));
             };
+
             let attempt = match &route {
                 Route::Nowhere => Err(AttemptError::NotProposed),
                 Route::Here { .. } => self.at_leader.claim(&route, claimant).await,
@@ -233,8 +244,8 @@ impl ClaimRouter {
                 }
             };
             match attempt {
-                // An earlier attempt may still be in progress and be granted a job. Only a later entry of the
-                // log can tell.
+                // An earlier attempt may still be in progress and be granted a job. Only a later
+                // entry of the log can tell.
                 Ok(outcome)
                     if has_no_jobs(&outcome)
                         && retry.may_be_proposed()
@@ -249,11 +260,13 @@ impl ClaimRouter {
                 Ok(outcome) => return Ok(outcome),
                 Err(attempt_error) => retry.record(attempt_error)?,
             }
+
             // `hold` limits each period without a leader. The wait for a job doesn't count.
             if mem::take(&mut claimant.has_waited) {
-                (held_since, backoff) = (Instant::now(), Backoff::default());
+                held_since = Instant::now();
+                backoff = Backoff::default();
             }
-            if self.is_over(claimant, *retry, held_since) {
+            if self.should_give_up(claimant, *retry, held_since) {
                 return Err(self.requests.timeout_error_for(&claimant.commands, *retry));
             }
             backoff.pause(&self.routing, &route).await;
@@ -261,16 +274,16 @@ impl ClaimRouter {
     }
 
     /// Whether to stop trying a claim that has no outcome yet.
-    fn is_over<E>(
+    fn should_give_up<E>(
         &self,
         claimant: &PendingClaim<E>,
         retry: RetryState,
         held_since: Instant,
     ) -> bool {
-        // When this node ends all waits, a waiting claim still searches once more and gets its response, however
-        // long it was held.
-        let is_sent_home = !self.allows_long_polls() && claimant.has_wait_left();
-        let is_held_too_long = !is_sent_home && held_since.elapsed() >= claimant.hold;
+        // When this node ends all waits, a waiting claim still searches once more and gets its
+        // response, however long it was held.
+        let is_wait_cut_short = !self.allows_long_polls() && claimant.has_wait_left();
+        let is_held_too_long = !is_wait_cut_short && held_since.elapsed() >= claimant.hold;
         claimant.is_unneeded(retry) || is_held_too_long || Instant::now() >= claimant.deadline
     }
 
@@ -284,8 +297,8 @@ impl ClaimRouter {
         route: &Route,
         claimant: &mut PendingClaim<Unavailable>,
     ) -> Result<Outcome, AttemptError> {
-        // This replica's state is a moment old, but nearly always right. The claim can then share a request
-        // with other commands.
+        // This replica's state is a moment old, but nearly always right. The claim can then share a
+        // request with other commands.
         if self.at_leader.would_grant(&claimant.claim) {
             let timeout = claimant.hold.max(ATTEMPT_TIMEOUT);
             let attempt_by = claimant.deadline.min(Instant::now() + timeout);
@@ -296,6 +309,7 @@ impl ClaimRouter {
                 return Ok(outcome);
             }
         }
+
         self.sent.claim(route, claimant).await
     }
 }

@@ -1,5 +1,5 @@
-//! Delivers granted jobs to the callers of their claims, as many as fit into one response. Releases the jobs that
-//! nobody takes.
+//! Delivers granted jobs to the callers of their claims, as many as fit into one response. Releases
+//! the jobs that nobody takes.
 
 use std::{
     sync::{
@@ -22,7 +22,7 @@ use crate::node::{
 };
 
 /// How long to try to release a job that nobody took.
-const GIVE_BACK_TIMEOUT: Duration = Duration::from_secs(10);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Delivers granted jobs, or releases them.
 #[derive(Debug)]
@@ -49,8 +49,8 @@ impl GrantDispatcher {
         outcome
     }
 
-    /// Releases the jobs that this response granted, because their worker doesn't get them. Earlier grants may be
-    /// running.
+    /// Releases the jobs that this response granted, because their worker doesn't get them. Earlier
+    /// grants may be running.
     pub(super) fn refuse(&self, jobs: &[ClaimedJob]) {
         self.release_unwanted(granted(jobs).filter(|grant| is_fresh(grant)));
     }
@@ -63,8 +63,9 @@ impl GrantDispatcher {
         }
     }
 
-    /// Makes a peer's outcomes fit into the response to everything that the peer sent at once. If they don't fit, the
-    /// outcomes are unknown to the peer. It asks again with the same identity, and gets the same outcomes.
+    /// Makes a peer's outcomes fit into the response to everything that the peer sent at once. If
+    /// they don't fit, the outcomes are unknown to the peer. It asks again with the same identity,
+    /// and gets the same outcomes.
     pub(crate) fn fit(
         &self,
         mut outcomes: Vec<Outcome>,
@@ -73,7 +74,7 @@ impl GrantDispatcher {
         for outcome in &mut outcomes {
             self.cut(outcome);
         }
-        budget.take(&outcomes).then_some(outcomes).ok_or(AttemptError::Unknown)
+        if budget.take(&outcomes) { Ok(outcomes) } else { Err(AttemptError::Unknown) }
     }
 
     /// Sends a claim's outcome to the claim's caller.
@@ -81,16 +82,18 @@ impl GrantDispatcher {
         self: &Arc<Self>,
         claimant: PendingClaim<E>,
         result: Result<Outcome, E>,
-        unwanted: ReleaseScope,
+        release_scope: ReleaseScope,
     ) {
-        let unwanted = if claimant.may_come_again { ReleaseScope::Nothing } else { unwanted };
-        let (is_superseded, grants) = (claimant.is_superseded, Arc::clone(self));
-        let delivery = result.map(|outcome| grants.delivery(outcome, unwanted, is_superseded));
+        let release_scope =
+            if claimant.client_may_retry { ReleaseScope::Nothing } else { release_scope };
+        let is_superseded = claimant.is_superseded;
+        let grants = Arc::clone(self);
+        let delivery = result.map(|outcome| grants.delivery(outcome, release_scope, is_superseded));
         // If this fails, the delivery is dropped here, which releases its jobs.
         let _ = claimant.reply.send(delivery);
     }
 
-    /// Prepares an outcome for its way to its caller.
+    /// Wraps an outcome in a guard that releases its jobs unless the caller takes them.
     pub(super) fn delivery(
         self: &Arc<Self>,
         outcome: Outcome,
@@ -112,11 +115,12 @@ impl GrantDispatcher {
         if leases.is_empty() {
             return;
         }
+
         let requests = Arc::clone(&self.requests);
         self.lifecycle.spawn(async move {
             let release = |lease| ReleaseWithDetails::undelivered(lease, 0).command();
             let releases: Vec<Command> = leases.into_iter().map(release).collect();
-            let deadline = Instant::now() + GIVE_BACK_TIMEOUT;
+            let deadline = Instant::now() + RELEASE_TIMEOUT;
             for work in EncodedCommands::cut(&releases) {
                 if let Err(reason) = requests.execute(work, deadline).await {
                     tracing::warn!(%reason, "granted jobs that no worker took stay leased until their leases end");
@@ -148,15 +152,18 @@ impl UndeliveredGrant {
 
 impl Drop for UndeliveredGrant {
     fn drop(&mut self) {
-        // If the claim was sent again, its sender gets the same jobs, and may have responded to its client already.
+        // If the claim was sent again, its sender gets the same jobs, and may have responded to its
+        // client already.
         if self.is_superseded.load(Ordering::Acquire) {
             self.release_scope = ReleaseScope::Nothing;
         }
+
         if let Some(CommandReply::Claimed(jobs)) =
             self.outcome.take().and_then(|outcome| outcome.result.ok())
         {
             if self.release_scope == ReleaseScope::Nothing {
-                // The repeated claim may be waiting. Its job was already granted, so no news of the job would wake it.
+                // The repeated claim may be waiting. Its job was already granted, so no change of
+                // the job would wake it.
                 for grant in granted(&jobs) {
                     self.grants.waiting.wake_all_of(&grant.queue);
                 }
@@ -171,8 +178,8 @@ impl Drop for UndeliveredGrant {
 /// The granted jobs to release if nobody takes them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ReleaseScope {
-    /// No jobs: the client named the claim, may send it again, and may have its response from another node. Ending the
-    /// lease could take the job from a worker that runs it (S8).
+    /// No jobs: the client named the claim, may send it again, and may have its response from
+    /// another node. Ending the lease could take the job from a worker that runs it (S8).
     Nothing,
     /// The jobs that this response granted.
     Fresh,
@@ -190,7 +197,8 @@ impl ReleaseScope {
     }
 }
 
-/// Whether this response granted the job. If not, it repeats an earlier grant, and the worker may already run the job.
+/// Whether this response granted the job. If not, it repeats an earlier grant, and the worker may
+/// already run the job.
 fn is_fresh(grant: &Grant) -> bool {
     grant.lease_expires_in_ms >= grant.lease_ms
 }
@@ -208,24 +216,28 @@ pub(super) fn granted(jobs: &[ClaimedJob]) -> impl Iterator<Item = &Grant> {
     })
 }
 
-/// The space left in one response to a peer: enough for the payloads of one claim, or of several small claims.
+/// The space left in one response to a peer: enough for the payloads of one claim, or of several
+/// small claims.
 #[derive(Debug, Default)]
 pub(crate) struct ResponseByteBudget {
     taken: usize,
 }
 
 impl ResponseByteBudget {
-    /// Reserves the space for these outcomes, if there is enough. The first payloads always fit, and so do outcomes
-    /// without payloads.
+    /// Reserves the space for these outcomes, if there is enough. The first payloads always fit,
+    /// and so do outcomes without payloads.
     fn take(&mut self, outcomes: &[Outcome]) -> bool {
         let claimed = outcomes.iter().filter_map(|outcome| match &outcome.result {
             Ok(CommandReply::Claimed(jobs)) => Some(jobs),
             _ => None,
         });
         let bytes: usize = claimed.flat_map(|jobs| granted(jobs)).map(response_bytes).sum();
-        let has_room = self.taken == 0 || bytes == 0 || self.taken + bytes <= RESPONSE_BYTES;
-        self.taken += if has_room { bytes } else { 0 };
-        has_room
+
+        let fits = self.taken == 0 || bytes == 0 || self.taken + bytes <= RESPONSE_BYTES;
+        if fits {
+            self.taken += bytes;
+        }
+        fits
     }
 }
 

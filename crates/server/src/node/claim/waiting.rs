@@ -1,17 +1,21 @@
-//! The list of waiting claims. A job that becomes ready wakes one claim that it fits: the claim with the highest rank,
-//! and among equal ranks the oldest. A claim that ends without a job leaves its age to the worker's next claim. So workers take
-//! turns at a rate limit, however often they renew their claims.
+//! The list of waiting claims. A job that becomes ready wakes one claim that it fits: the claim
+//! with the highest rank, and among equal ranks the oldest. If a claim ends without a job, the
+//! worker's next claim inherits its position. So workers take turns at a rate limit, however often
+//! they renew their claims.
 //!
 //! No wake-up is lost, because `claims` follows five rules:
-//! 1. A claim first joins the list and then searches the queue, so that a job that comes in between wakes it.
-//! 2. A woken claim goes back to its old position and searches again. If it then finds nothing, the wake-up is used up.
+//! 1. A claim first joins the list and then searches the queue, so that a job that comes in between
+//!    wakes it.
+//! 2. A woken claim goes back to its old position and searches again. If it then finds nothing, the
+//!    wake-up is used up.
 //! 3. A woken claim that took another job, or left, passes the wake-up on.
 //! 4. So does a claim that may take no jobs because its worker drains. It also leaves the list.
-//! 5. So does a claim that finds nothing although there is a job, because its worker has no free capacity for it now or is
-//!    reserved for another job. When the worker lets go of a job that used its resources, or is no longer reserved, its
-//!    own claims search again.
+//! 5. So does a claim that finds nothing although there is a job, because its worker has no free
+//!    capacity for it now or is reserved for another job. When the worker ends a job that used its
+//!    resources, or is no longer reserved, its own claims search again.
 //!
-//! A claim that has found nothing is on standby: the proposer may take it from the list for a job that is about to be added.
+//! A claim that has found nothing is on standby: the proposer may take it from the list for a job
+//! that is about to be added.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -33,8 +37,9 @@ use crate::node::{
 
 /// The most pairs of a queue and a type that one claim may wait for.
 const CLAIM_KEYS_MAX: usize = 10_000;
-/// The most pairs of a queue and a type that all waiting claims together may wait for: about 200 MB of index.
-const LINE_KEYS_MAX: usize = 1_000_000;
+/// The most pairs of a queue and a type that all waiting claims together may wait for: about 200 MB
+/// of index.
+const LIST_KEYS_MAX: usize = 1_000_000;
 /// The most workers whose turns are kept between two claims.
 const KEPT_TURNS_MAX: usize = 10_000;
 /// How long clients should wait when the wait list is full, ms.
@@ -61,8 +66,8 @@ impl ReadyJob {
 
 /// A queue and a type that a claim waits for; `None`: any.
 type QueueAndTypeFilter = (Option<QueueName>, Option<WorkType>);
-/// A claim's position in the wait list, which the claim keeps while it waits. The high bits say how far its rank is below
-/// the highest, and the low bits when it first joined the list.
+/// A claim's position in the wait list, which the claim keeps while it waits. The high bits say how
+/// far its rank is below the highest, and the low bits when it first joined the list.
 type WaitOrder = u64;
 
 /// The number of low bits in a turn, below the rank.
@@ -78,21 +83,21 @@ pub(crate) struct WaitingClaims {
 
 impl WaitingClaimNotifier for WaitingClaims {
     fn on_changes(&self, changes: Vec<Change>) {
-        let mut line = self.lock();
+        let mut list = self.lock();
         for change in changes {
             // On a follower nobody ever waits.
-            if line.waiting.is_empty() {
+            if list.waiting.is_empty() {
                 break;
             }
             match change {
                 Change::Ready { queue, work_type } => {
-                    line.wake(&ReadyJob::without_needs((queue, work_type), false));
+                    list.wake(&ReadyJob::without_needs((queue, work_type), false));
                 }
                 Change::ReadyFor { queue, work_type, needs, is_private } => {
-                    line.wake(&ReadyJob { queue, work_type, needs, is_private });
+                    list.wake(&ReadyJob { queue, work_type, needs, is_private });
                 }
-                Change::Freed { worker } => line.wake_claims_of(&worker),
-                Change::Opened { queue } => line.wake_all_of(&queue),
+                Change::Freed { worker } => list.wake_claims_of(&worker),
+                Change::Opened { queue } => list.wake_all_of(&queue),
                 Change::Ended { .. } | Change::Purged { .. } => {}
             }
         }
@@ -105,21 +110,24 @@ impl StandbyClaims for WaitingClaims {
     }
 
     fn take(&self, kind: &JobKind, is_private: bool) -> Option<StandbyClaim> {
-        let mut line = self.lock();
-        let turn = line.first_for(&ReadyJob::without_needs(kind.clone(), is_private), 0)?;
-        let (_, caller) = line.waiting.get(&turn)?.standby.as_deref()?;
-        // This claim could also take a job that an entry in flight adds for a higher rank, or for one that is about to return.
-        let first = line.away.first().into_iter().chain(line.waiting.keys().next()).min();
-        let is_outranked = first.is_some_and(|number| number >> TURN_BITS < turn >> TURN_BITS);
+        let mut list = self.lock();
+        let turn = list.first_for(&ReadyJob::without_needs(kind.clone(), is_private), 0)?;
+        let (_, caller) = list.waiting.get(&turn)?.standby.as_deref()?;
+
+        // Don't take the claim if a claim of a higher rank waits, or is about to return to the
+        // list. This claim could get a job that an entry in flight adds for that claim.
+        let first = list.away.first().into_iter().chain(list.waiting.keys().next()).min();
+        let is_outranked = first.is_some_and(|first| first >> TURN_BITS < turn >> TURN_BITS);
         if is_outranked || caller.is_gone() {
             return None;
         }
-        Some(line.leave(turn)?.standby?.0)
+        Some(list.leave(turn)?.standby?.0)
     }
 }
 
 impl WaitingClaims {
-    /// Wakes every claim that takes jobs of this queue, because it is unknown how many of them will find a job.
+    /// Wakes every claim that takes jobs of this queue, because it is unknown how many of them will
+    /// find a job.
     pub(crate) fn wake_all_of(&self, queue: &QueueName) {
         self.lock().wake_all_of(queue);
     }
@@ -132,11 +140,12 @@ impl WaitingClaims {
         let claim = &requested.with.claim;
         let is_too_wide =
             claim.queues.len().max(1) * claim.work_types.len().max(1) > CLAIM_KEYS_MAX;
-        let mut line = self.lock();
-        if is_too_wide || line.keys >= LINE_KEYS_MAX {
+        let mut list = self.lock();
+        if is_too_wide || list.keys >= LIST_KEYS_MAX {
             return Err(NotAppliedReason::TooManyWaiters { retry_after_ms: RETRY_AFTER_MS });
         }
-        let turn = line.turn_for(&claim.worker);
+
+        let turn = list.turn_for(&claim.worker);
         Ok(WaiterHandle {
             waiting_claims: Arc::clone(self),
             turn: u64::from(RANK_MAX.saturating_sub(requested.rank)) << TURN_BITS | turn,
@@ -160,11 +169,12 @@ impl WaitingClaims {
     }
 
     fn lock(&self) -> MutexGuard<'_, WaitList> {
-        self.wait_list.lock().expect("nothing panics while the line is locked")
+        self.wait_list.lock().expect("nothing panics while the wait list is locked")
     }
 }
 
-/// One claim's entry in the wait list. Dropping it removes the entry and passes an unused wake-up on.
+/// One claim's entry in the wait list. Dropping it removes the entry and passes an unused wake-up
+/// on.
 #[derive(Debug)]
 pub(crate) struct WaiterHandle {
     waiting_claims: Arc<WaitingClaims>,
@@ -172,40 +182,45 @@ pub(crate) struct WaiterHandle {
     keys: Arc<[QueueAndTypeFilter]>,
     capacity: WorkerCapacity,
     notify: Arc<Notify>,
-    /// The job that woke the claim before it entered the wait list again, until the result of its search is known.
+    /// The job that woke the claim before it entered the wait list again, until the result of its
+    /// search is known.
     woken_by: Option<ReadyJob>,
     /// Whether the claim has taken a job.
     is_served: bool,
 }
 
 impl WaiterHandle {
-    /// Joins the wait list, at its old position if it was there before. The caller must then search the queue and report the
-    /// result.
+    /// Joins the wait list, at its old position if it was there before. The caller must then search
+    /// the queue and report the result.
     pub(crate) fn start_waiting(&mut self) {
-        let mut line = self.waiting_claims.lock();
-        if let Some(ready) = line.woken.remove(&self.turn)
-            && let Some(before) = self.woken_by.replace(ready)
+        let mut list = self.waiting_claims.lock();
+        if let Some(ready) = list.woken.remove(&self.turn)
+            && let Some(earlier) = self.woken_by.replace(ready)
         {
-            line.wake(&before);
+            list.wake(&earlier);
         }
-        let (keys, capacity) = (Arc::clone(&self.keys), Arc::clone(&self.capacity));
-        line.enter(
-            self.turn,
-            Waiter { keys, capacity, notify: Arc::clone(&self.notify), standby: None },
-        );
+
+        let waiter = Waiter {
+            keys: Arc::clone(&self.keys),
+            capacity: Arc::clone(&self.capacity),
+            notify: Arc::clone(&self.notify),
+            standby: None,
+        };
+        list.enter(self.turn, waiter);
     }
 
-    /// Keeps waiting after a search that found nothing. That uses up the earlier wake-up, unless it was for a job that
-    /// this worker has no free capacity for now, or the worker is reserved for another job.
-    pub(crate) fn keep_waiting(&mut self, is_kept_free: bool) {
-        let is_left = |ready: &ReadyJob| is_kept_free || !ready.needs.is_empty();
-        if let Some(ready) = self.woken_by.take().filter(is_left) {
+    /// Keeps waiting after a search that found nothing. That uses up the earlier wake-up, unless it
+    /// was for a job that this worker has no free capacity for now, or the worker is reserved for
+    /// another job.
+    pub(crate) fn keep_waiting(&mut self, is_reserved: bool) {
+        let must_pass_on = |ready: &ReadyJob| is_reserved || !ready.needs.is_empty();
+        if let Some(ready) = self.woken_by.take().filter(must_pass_on) {
             self.waiting_claims.lock().wake_after(&ready, self.turn + 1);
         }
     }
 
-    /// Leaves the wait list, and passes on the wake-ups that were meant for this claim: the earlier wake-up, and any that
-    /// came since.
+    /// Leaves the wait list, and passes on the wake-ups that were meant for this claim: the earlier
+    /// wake-up, and any that came since.
     pub(crate) fn leave_and_pass_wake_ups(&mut self) {
         self.leave(|_| false);
     }
@@ -227,8 +242,8 @@ impl WaiterHandle {
         self.notify.notified().await;
     }
 
-    /// Leaves the wait list with the jobs in `taken`. A job of the same queue and type as the wake-up uses the wake-up up;
-    /// else it is passed on.
+    /// Leaves the wait list with the jobs in `taken`. A job of the same queue and type as the
+    /// wake-up uses the wake-up up; else it is passed on.
     pub(super) fn leave_with<'a>(
         mut self,
         taken: impl Iterator<Item = (&'a QueueName, &'a WorkType)>,
@@ -236,23 +251,25 @@ impl WaiterHandle {
         let mut taken: Vec<_> = taken.collect();
         self.is_served = !taken.is_empty();
         self.leave(|ready| {
-            let spends = |taken: &(&QueueName, &WorkType)| {
-                *taken.0 == ready.queue && *taken.1 == ready.work_type
+            let is_same_kind = |(queue, work_type): &(&QueueName, &WorkType)| {
+                **queue == ready.queue && **work_type == ready.work_type
             };
-            let index = taken.iter().position(spends);
-            index.map(|index| taken.swap_remove(index)).is_some()
+            let Some(index) = taken.iter().position(is_same_kind) else { return false };
+            taken.swap_remove(index);
+            true
         });
     }
 
     /// Leaves the wait list, and passes on each wake-up that isn't used up.
     fn leave(&mut self, mut is_spent: impl FnMut(&ReadyJob) -> bool) {
-        let mut line = self.waiting_claims.lock();
-        line.leave(self.turn);
-        line.away.remove(&self.turn);
-        let since = line.woken.remove(&self.turn);
-        for ready in self.woken_by.take().into_iter().chain(since) {
+        let mut list = self.waiting_claims.lock();
+        list.leave(self.turn);
+        list.away.remove(&self.turn);
+
+        let latest = list.woken.remove(&self.turn);
+        for ready in self.woken_by.take().into_iter().chain(latest) {
             if !is_spent(&ready) {
-                line.wake(&ready);
+                list.wake(&ready);
             }
         }
     }
@@ -295,7 +312,8 @@ struct WaitList {
     /// The waiting claims whose workers have named their resources, by the jobs that they wait for.
     with_capacity_by_key: BTreeMap<QueueAndTypeFilter, BTreeSet<WaitOrder>>,
     by_worker: BTreeMap<WorkerId, BTreeSet<WaitOrder>>,
-    /// The claims that were woken, and so left the wait list, but haven't reported the result of their search yet.
+    /// The claims that were woken, and so left the wait list, but haven't reported the result of
+    /// their search yet.
     woken: BTreeMap<WaitOrder, ReadyJob>,
     /// All claims that have left the wait list and may return.
     away: BTreeSet<WaitOrder>,
@@ -313,7 +331,7 @@ struct Waiter {
 }
 
 impl WaitList {
-    /// The turn that the worker's last claim has left, or else the last turn.
+    /// The turn that the worker's last claim has left, or else a new turn at the end of the list.
     fn turn_for(&mut self, worker: &WorkerId) -> WaitOrder {
         self.kept_turns.remove(worker).unwrap_or_else(|| {
             self.next_turn += 1;
@@ -322,40 +340,42 @@ impl WaitList {
     }
 
     fn keep_position(&mut self, worker: &WorkerId, turn: WaitOrder) {
-        // Workers that are gone never fetch theirs.
+        // A worker that is gone never takes its turn back, so the map needs a limit.
         if self.kept_turns.len() >= KEPT_TURNS_MAX {
             self.kept_turns.clear();
         }
         self.kept_turns.insert(worker.clone(), turn & ((1 << TURN_BITS) - 1));
     }
 
-    fn enter(&mut self, turn: WaitOrder, claim: Waiter) {
+    fn enter(&mut self, turn: WaitOrder, waiter: Waiter) {
         // After an outdated wake-up, the claim is still in the list.
         self.leave(turn);
         self.away.remove(&turn);
-        self.keys += claim.keys.len();
-        for key in &*claim.keys {
+
+        self.keys += waiter.keys.len();
+        for key in &*waiter.keys {
             self.by_key.entry(key.clone()).or_default().insert(turn);
-            if !claim.capacity.1.is_empty() {
+            if !waiter.capacity.1.is_empty() {
                 self.with_capacity_by_key.entry(key.clone()).or_default().insert(turn);
             }
         }
-        self.by_worker.entry(claim.capacity.0.clone()).or_default().insert(turn);
-        self.waiting.insert(turn, claim);
+        self.by_worker.entry(waiter.capacity.0.clone()).or_default().insert(turn);
+        self.waiting.insert(turn, waiter);
     }
 
     fn leave(&mut self, turn: WaitOrder) -> Option<Waiter> {
-        let left = self.waiting.remove(&turn)?;
+        let waiter = self.waiting.remove(&turn)?;
         self.away.insert(turn);
-        self.keys -= left.keys.len();
-        for key in &*left.keys {
+
+        self.keys -= waiter.keys.len();
+        for key in &*waiter.keys {
             remove_from(&mut self.by_key, key, turn);
-            if !left.capacity.1.is_empty() {
+            if !waiter.capacity.1.is_empty() {
                 remove_from(&mut self.with_capacity_by_key, key, turn);
             }
         }
-        remove_from(&mut self.by_worker, &left.capacity.0, turn);
-        Some(left)
+        remove_from(&mut self.by_worker, &waiter.capacity.0, turn);
+        Some(waiter)
     }
 
     /// Wakes the first waiting claim that this job fits, if there is one.
@@ -369,15 +389,15 @@ impl WaitList {
             return;
         }
         if let Some(turn) = self.first_for(ready, from)
-            && let Some(left) = self.leave(turn)
+            && let Some(waiter) = self.leave(turn)
         {
             self.woken.insert(turn, ready.clone());
-            left.notify.notify_one();
+            waiter.notify.notify_one();
         }
     }
 
     fn first_for(&self, ready: &ReadyJob, from: WaitOrder) -> Option<WaitOrder> {
-        let (queue, work_type) = (&ready.queue, &ready.work_type);
+        let ReadyJob { queue, work_type, .. } = ready;
         let keys: [QueueAndTypeFilter; 4] = [
             (Some(queue.clone()), Some(work_type.clone())),
             (Some(queue.clone()), None),
@@ -385,53 +405,54 @@ impl WaitList {
             (None, None),
         ];
         let keys = if ready.is_private { &keys[..2] } else { &keys[..] };
+
         if is_for_any_worker(&ready.needs) {
             let firsts = keys.iter().filter_map(|key| self.by_key.get(key)?.range(from..).next());
             return firsts.min().copied();
         }
-        let has_enough = |turn: &&WaitOrder| {
-            self.waiting.get(turn).is_some_and(|claim| could_take(&claim.capacity.1, &ready.needs))
+
+        let has_capacity = |turn: &&WaitOrder| {
+            self.waiting
+                .get(turn)
+                .is_some_and(|waiter| could_take(&waiter.capacity.1, &ready.needs))
         };
         let firsts = keys
             .iter()
-            .filter_map(|key| self.with_capacity_by_key.get(key)?.range(from..).find(has_enough));
+            .filter_map(|key| self.with_capacity_by_key.get(key)?.range(from..).find(has_capacity));
         firsts.min().copied()
     }
 
     /// Wakes the claims of a worker that has more free capacity than before.
     fn wake_claims_of(&mut self, worker: &WorkerId) {
         for turn in self.by_worker.get(worker).cloned().unwrap_or_default() {
-            if let Some(left) = self.leave(turn) {
-                left.notify.notify_one();
+            if let Some(waiter) = self.leave(turn) {
+                waiter.notify.notify_one();
             }
         }
     }
 
     /// These claims pass no wake-up on, because all of them are woken.
     fn wake_all_of(&mut self, queue: &QueueName) {
-        let named = (Some(queue.clone()), None);
-        let of_queue =
-            self.by_key.range(named..).take_while(|(key, _)| key.0.as_ref() == Some(queue));
-        let of_any = self.by_key.iter().take_while(|(key, _)| key.0.is_none());
+        let first_key = (Some(queue.clone()), None);
+        let for_queue =
+            self.by_key.range(first_key..).take_while(|(key, _)| key.0.as_ref() == Some(queue));
+        let for_any_queue = self.by_key.iter().take_while(|(key, _)| key.0.is_none());
         let turns: BTreeSet<WaitOrder> =
-            of_any.chain(of_queue).flat_map(|(_, turns)| turns).copied().collect();
+            for_any_queue.chain(for_queue).flat_map(|(_, turns)| turns).copied().collect();
+
         for turn in turns {
-            if let Some(left) = self.leave(turn) {
-                left.notify.notify_one();
+            if let Some(waiter) = self.leave(turn) {
+                waiter.notify.notify_one();
             }
         }
     }
 }
 
-fn remove_from<QueueAndTypeFilter: Ord>(
-    turns: &mut BTreeMap<QueueAndTypeFilter, BTreeSet<WaitOrder>>,
-    key: &QueueAndTypeFilter,
-    turn: WaitOrder,
-) {
-    if let Some(of_key) = turns.get_mut(key) {
-        of_key.remove(&turn);
-        if of_key.is_empty() {
-            turns.remove(key);
+fn remove_from<K: Ord>(index: &mut BTreeMap<K, BTreeSet<WaitOrder>>, key: &K, turn: WaitOrder) {
+    if let Some(turns) = index.get_mut(key) {
+        turns.remove(&turn);
+        if turns.is_empty() {
+            index.remove(key);
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Everything that this node does in the background while it leads, from the start of its term to the end.
+//! Everything that this node does in the background while it leads, from the start of its term to
+//! the end.
 
 use std::sync::Arc;
 
@@ -11,7 +12,7 @@ use crate::node::{
     schedules::Scheduler,
 };
 
-/// Leads, whenever this node is elected.
+/// Runs the leader's background tasks whenever this node is elected.
 #[derive(Debug)]
 pub(in crate::node) struct LeaderDuties {
     pub(in crate::node) routing: Arc<Routing>,
@@ -31,6 +32,7 @@ impl LeaderDuties {
         loop {
             let elected = view.wait_for(|view| view.role == Role::Leader).await;
             let Ok(term) = elected.map(|view| view.term) else { return };
+
             tokio::select! {
                 biased;
                 _ = view.wait_for(|view| !view.leads(term)) => {}
@@ -43,21 +45,25 @@ impl LeaderDuties {
 
     /// Leads in this term. Must be dropped when the term is over.
     async fn lead(&self, term: u64) {
-        self.term_start.take(term).await;
+        self.term_start.begin(term).await;
         self.routing.open(term);
+
         let mut view = self.routing.view();
-        // A leader whose quorum is silent for a moment remains the leader, but has no work meanwhile.
+        // A leader whose quorum is silent for a moment remains the leader, but its tasks stop
+        // meanwhile.
         while view.wait_for(|view| view.route() == Route::Here { term }).await.is_ok() {
-            let mut work = JoinSet::new(); // Dropped, it ends all of the work.
-            work.spawn(Arc::clone(&self.ticks).run(term));
-            work.spawn(Arc::clone(&self.evictor).make());
-            work.spawn(Arc::clone(&self.scheduler).run());
-            work.spawn(Arc::clone(&self.term_start).keep_up_to_date());
-            work.spawn(Arc::clone(&self.step_down).watch_disk());
-            work.spawn(Arc::clone(&self.step_down).watch_clock());
+            // Dropping the set aborts all of its tasks.
+            let mut tasks = JoinSet::new();
+            tasks.spawn(Arc::clone(&self.ticks).run(term));
+            tasks.spawn(Arc::clone(&self.evictor).run());
+            tasks.spawn(Arc::clone(&self.scheduler).run());
+            tasks.spawn(Arc::clone(&self.term_start).keep_up_to_date());
+            tasks.spawn(Arc::clone(&self.step_down).watch_disk());
+            tasks.spawn(Arc::clone(&self.step_down).watch_clock());
             if let Some(dead_workers) = &self.dead_workers {
-                work.spawn(Arc::clone(dead_workers).run());
+                tasks.spawn(Arc::clone(dead_workers).run());
             }
+
             let _ = view.wait_for(|view| view.route() != Route::Here { term }).await;
         }
     }

@@ -48,7 +48,7 @@ impl FinishedJobEvictor {
     }
 
     /// Removes finished jobs whenever a voter is short of space, until the future is dropped.
-    pub(super) async fn make(self: Arc<Self>) {
+    pub(super) async fn run(self: Arc<Self>) {
         // A new leader doesn't know yet which voters are short.
         let mut short_at = Instant::now();
         let mut cursor = JobNumber::default();

@@ -89,7 +89,7 @@ impl TermStart {
 
     /// Starts a term as the leader. Requests may come afterwards. The first entries may not be committed yet, but they come
     /// before everything that is proposed later.
-    pub(in crate::node) async fn take(&self, term: u64) {
+    pub(in crate::node) async fn begin(&self, term: u64) {
         let last_stamp = loop {
             if let Some(stamp) = self.last_stamp().await {
                 break stamp;

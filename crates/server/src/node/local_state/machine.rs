@@ -27,11 +27,12 @@ pub(crate) struct Machine {
     statistics: Statistics,
     payloads: Arc<PayloadStore>,
     observers: Arc<Observers>,
-    /// How far the state had come that a snapshot is about to replace. Until then, `state` is empty.
+    /// The position of the state that a snapshot is about to replace. Until then, `state` is empty.
     replaced: Option<AppliedPosition>,
 }
 
-/// How far a state has come. A node goes on reporting it while it reads a snapshot.
+/// The position up to which a state has applied the log. A node keeps reporting it while it reads a
+/// snapshot.
 #[derive(Debug, Clone, Copy)]
 struct AppliedPosition {
     rev: Rev,
@@ -42,7 +43,8 @@ struct AppliedPosition {
 impl Machine {
     /// An empty queue.
     pub(crate) fn new(observers: Arc<Observers>, payloads: Arc<PayloadStore>) -> Self {
-        let (state, statistics) = Default::default();
+        let state = State::default();
+        let statistics = Statistics::default();
         Self { state, statistics, payloads, observers, replaced: None }
     }
 
@@ -56,14 +58,15 @@ impl Machine {
         &self.statistics
     }
 
-    /// The queue. Empty while this node reads a snapshot, so responses to clients come from [`Machine::loaded_state`].
+    /// The queue. Empty while this node reads a snapshot, so responses to clients come from
+    /// [`Machine::loaded_state`].
     pub(crate) fn state(&self) -> &State {
         &self.state
     }
 
     /// The queue; `None` while this node reads a snapshot.
     pub(crate) fn loaded_state(&self) -> Option<&State> {
-        self.replaced.is_none().then_some(&self.state)
+        if self.replaced.is_none() { Some(&self.state) } else { None }
     }
 
     /// The last revision that this node has applied.
@@ -90,7 +93,8 @@ impl Machine {
         self.observers.idle_ms()
     }
 
-    /// Counts a frozen copy of the state. The copy shares the state's memory at first, but keeps every job that leaves the state.
+    /// Counts a frozen copy of the state. The copy shares the state's memory at first, but keeps
+    /// every job that leaves the state.
     pub(crate) fn hold_copy(&self) -> HeldMemory {
         self.observers.held_memory.hold(self.state.weight())
     }
@@ -171,43 +175,62 @@ impl StateMachine for Machine {
     }
 
     fn apply(&mut self, entry: Entry) -> Vec<Outcome> {
-        let (listeners, failures) = (self.observers.listeners(), self.observers.failures());
-        let (ends, step_errors) =
-            (failures.attempts_to_watch(&entry), super::job_counters::step_errors(&entry));
+        // Applying consumes the entry, so first extract what the observers need from it.
+        let listeners = self.observers.listeners();
+        let failures = self.observers.failures();
+        let ending_attempts = failures.attempts_to_watch(&entry);
+        let step_errors = super::job_counters::step_errors(&entry);
         let losses = self.observers.losses();
-        let orders = losses.expect(&entry);
+        let revocations = losses.expect(&entry);
         let watchers = self.observers.job_changes();
-        let reports = (!watchers.is_empty()).then(|| super::job_watchers::progress_reports(&entry));
-        let (wall, audited) = (entry.stamp.wall, self.state.audit().last());
+        let progress_reports = if watchers.is_empty() {
+            None
+        } else {
+            Some(super::job_watchers::progress_reports(&entry))
+        };
+        let wall = entry.stamp.wall;
+        let last_audited = self.state.audit().last();
+
         self.payloads.before_entry(&entry);
         let (applied, transitions) = self.state.apply_watched(entry);
         self.payloads.take(applied.to_store);
         self.observers.publish_size(self.footprint(), &self.state);
-        if let Some(orders) = orders {
-            losses.report(&orders, &transitions);
+
+        // Wake the calls that wait for lost leases or for changes of jobs.
+        if let Some(revocations) = revocations {
+            losses.report(&revocations, &transitions);
         }
-        if let Some(reports) = reports {
-            let jobs = transitions.iter().map(|transition| &transition.job).chain(&reports);
+        if let Some(progress_reports) = progress_reports {
+            let jobs =
+                transitions.iter().map(|transition| &transition.job).chain(&progress_reports);
             watchers.wake_with_parents(jobs, &self.state);
         }
+
+        // Update the counters and the statistics.
         let waited_ms = self.observers.job_counters().record(wall, &transitions, &applied.outcomes);
         self.observers.job_counters().record_steps(step_errors, &applied.outcomes, &self.state);
         self.statistics.count((wall, self.state.version()), &transitions, &waited_ms);
+
+        // Feed the event streams.
         if !transitions.is_empty() && listeners.is_recording() {
             listeners.on_jobs(wall, transitions);
         }
-        if self.state.audit().last() > audited && listeners.is_recording() {
+        if self.state.audit().last() > last_audited && listeners.is_recording() {
             let newest_first = self.state.audit().before(u64::MAX);
-            let new = newest_first.take_while(|(number, _)| *number > audited);
-            listeners.on_audit(new.map(|(number, call)| (number, Arc::clone(call))).collect());
+            let new_calls = newest_first.take_while(|(sequence, _)| *sequence > last_audited);
+            listeners
+                .on_audit(new_calls.map(|(sequence, call)| (sequence, Arc::clone(call))).collect());
         }
-        failures.record(ends, &applied.outcomes, &self.state);
+
+        failures.record(ending_attempts, &applied.outcomes, &self.state);
         self.observers.publish_access(self.state.access());
         self.observers.publish_erased(self.state.erased());
-        let departed = (applied.removed_jobs, &self.payloads);
+
+        // Report the changes, which wakes the waiting claims.
+        let removed = (applied.removed_jobs, &self.payloads);
         let mut changes = applied.changes;
         drop_needless_wake_ups(&mut changes, &applied.outcomes, &self.state);
-        self.observers.report(changes, self.state.deadlines(), departed);
+        self.observers.report(changes, self.state.deadlines(), removed);
         applied.outcomes
     }
 
@@ -243,10 +266,12 @@ impl StateMachine for Machine {
     }
 
     fn exporter(&self, head: &[u8]) -> Option<Box<dyn SnapshotExporter>> {
-        let (bytes_of, unrepaired) =
-            (Arc::new(self.payloads.reader()), self.payloads.unrepaired(1).1.pop());
-        snapshot::lists_files(head)
-            .then(|| Box::new(snapshot::Exporter { bytes_of, unrepaired }) as _)
+        let reader = Arc::new(self.payloads.reader());
+        let unrepaired = self.payloads.unrepaired(1).1.pop();
+        if !snapshot::lists_files(head) {
+            return None;
+        }
+        Some(Box::new(snapshot::Exporter { bytes_of: reader, unrepaired }))
     }
 
     fn delete_files(&self) -> io::Result<()> {
@@ -255,7 +280,8 @@ impl StateMachine for Machine {
 
     fn own_files(&self) -> ExternalFileUsage {
         let DiskFootprint { snapshot_bytes, payload_bytes: needed_bytes, .. } = self.footprint();
-        let (bytes, unwritten_bytes) = (self.payloads.bytes(), self.payloads.unwritten_bytes());
+        let bytes = self.payloads.bytes();
+        let unwritten_bytes = self.payloads.unwritten_bytes();
         ExternalFileUsage { bytes, needed_bytes, unwritten_bytes, snapshot_bytes }
     }
 
@@ -276,6 +302,7 @@ impl StateMachine for Machine {
         if state.rev() != self.rev() {
             self.observers.listeners().on_snapshot(state.wall(), state.rev());
         }
+
         let observers = Arc::clone(&self.observers);
         observers.statistics_bytes.store(statistics.snapshot_bytes(), Ordering::Relaxed);
         Ok(Self { state, statistics, payloads, observers, replaced: None })
@@ -287,6 +314,8 @@ impl StateMachine for Machine {
         self.publish_deadlines();
         self.observers.publish_access(self.state.access());
         self.observers.publish_erased(self.state.erased());
+
+        // Any job may have changed, so every waiting call must check again.
         self.observers.job_ends().wake_all();
         self.observers.job_changes().wake_all();
         self.observers.losses().respond_to_all();

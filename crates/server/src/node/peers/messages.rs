@@ -67,7 +67,7 @@ pub(crate) struct ForwardedClaim {
     /// The claim's name in all other messages; unique within the sender's process.
     pub(crate) ticket: u64,
     /// Whether the client named the claim and may send it again. Then its jobs are never released.
-    pub(crate) may_come_again: bool,
+    pub(crate) client_may_retry: bool,
 }
 
 /// A forwarded claim with its capacity and rank.

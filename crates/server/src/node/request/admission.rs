@@ -17,8 +17,9 @@ use crate::node::common::{Allowance, CallerId, NotAppliedReason, SharedLimit};
 /// lane drains.
 pub(crate) const RETRY_AFTER_MS: u64 = 500;
 
-/// A waiting claim counts as this many pairs of a queue and a type, unless it names more or is very large. With the default
-/// limits, the units of all claims then match both the pairs in the wait list and [`Limits::lane_bytes`].
+/// The minimum cost of a waiting claim, in units. A claim costs more if it names more pairs of a
+/// queue and a type, or is very large. With the default limits, the units of all claims then match
+/// both the limit of pairs in the wait list and [`Limits::lane_bytes`].
 const CLAIM_UNITS_MIN: usize = 50;
 const CLAIM_UNIT_BYTES: usize = 64;
 
@@ -64,13 +65,14 @@ impl Default for Limits {
     }
 }
 
-/// The priority of a request. Requests in the same lane are executed in the order of their arrival, except for bulk work.
+/// The priority of a request. Requests in the same lane are executed in the order of their arrival,
+/// except for bulk work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum PriorityLane {
     /// Start, heartbeat, complete, fail, release, and ticks: they keep leases or free them.
     Holder,
-    /// Claims, cancels, saves, signals and operations: they help to empty the queue, or are rare. A client may send any
-    /// number of them, so they must not take the space of heartbeats.
+    /// Claims, cancels, saves, signals and operations: they help to empty the queue, or are rare. A
+    /// client may send any number of them, so they must not take the space of heartbeats.
     Claim,
     /// Adds: they fill the queue.
     Add,
@@ -110,7 +112,8 @@ impl PriorityLane {
             | Command::Announce(_)
             | Command::Restart(_)
             | Command::Save(_) => Self::Claim,
-            // `WorkerDown` is rare, and the jobs of a dead worker can't run elsewhere before it is applied.
+            // `WorkerDown` is rare, and the jobs of a dead worker can't run elsewhere before it is
+            // applied.
             Command::Start(_)
             | Command::Heartbeat(_)
             | Command::Complete(_)
@@ -159,8 +162,8 @@ pub struct LaneLoad {
     pub bytes: usize,
 }
 
-/// Counts the requests in progress, from their arrival to their response, and refuses those beyond the
-/// limits.
+/// Counts the requests in progress, from their arrival to their response, and refuses those beyond
+/// the limits.
 #[derive(Debug)]
 pub(crate) struct Admission {
     limits: Limits,
@@ -196,8 +199,8 @@ impl Load {
 
 impl InFlight {
     fn is_empty(&self) -> bool {
-        let nothing = Load::default();
-        self.lanes == array::from_fn(|_| nothing) && self.claims == nothing && self.reads == 0
+        let idle = Load::default();
+        self.lanes == array::from_fn(|_| idle) && self.claims == idle && self.reads == 0
     }
 }
 
@@ -225,6 +228,7 @@ impl Admission {
     ) -> Result<Permit, NotAppliedReason> {
         let mut in_flight = self.lock();
         let load = &mut in_flight.lanes[lane as usize];
+
         // Large requests leave a part of their lane to small ones.
         let is_large = bytes > BULK_BYTES || commands > BULK_STEPS;
         let limit = |whole: usize| if is_large { whole - whole / 16 } else { whole };
@@ -233,6 +237,7 @@ impl Admission {
         if is_full && *load != Load::default() {
             return Err(NotAppliedReason::Overloaded { retry_after_ms: RETRY_AFTER_MS });
         }
+
         load.add(commands, bytes);
         Ok(self.permit(PermitKind::Lane { lane, commands, bytes }))
     }
@@ -249,7 +254,8 @@ impl Admission {
         Ok(self.permit(PermitKind::Claim { bytes }))
     }
 
-    /// Counts a claim of this size for its caller. A claim that may wait must leave room for those of other callers.
+    /// Counts a claim of this size for its caller. A claim that may wait must leave headroom for
+    /// the claims of other callers.
     pub(crate) fn admit_waiter(
         &self,
         caller: CallerId,
@@ -260,6 +266,7 @@ impl Admission {
         if !may_wait {
             return Ok(None);
         }
+
         let pairs = claim.queues.len().max(1) * claim.work_types.len().max(1);
         let units = pairs.max(bytes / CLAIM_UNIT_BYTES).max(CLAIM_UNITS_MIN);
         self.waiting_claims
@@ -303,8 +310,8 @@ impl Admission {
         }
     }
 
-    fn permit(self: &Arc<Self>, admitted: PermitKind) -> Permit {
-        Permit { admission: Arc::clone(self), admitted }
+    fn permit(self: &Arc<Self>, kind: PermitKind) -> Permit {
+        Permit { admission: Arc::clone(self), kind }
     }
 
     fn lock(&self) -> MutexGuard<'_, InFlight> {
@@ -316,7 +323,7 @@ impl Admission {
 #[derive(Debug)]
 pub(crate) struct Permit {
     admission: Arc<Admission>,
-    admitted: PermitKind,
+    kind: PermitKind,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -329,13 +336,14 @@ enum PermitKind {
 impl Drop for Permit {
     fn drop(&mut self) {
         let mut in_flight = self.admission.lock();
-        match self.admitted {
+        match self.kind {
             PermitKind::Lane { lane, commands, bytes } => {
                 in_flight.lanes[lane as usize].remove(commands, bytes);
             }
             PermitKind::Claim { bytes } => in_flight.claims.remove(1, bytes),
             PermitKind::Read => in_flight.reads -= 1,
         }
+
         if in_flight.is_empty() {
             self.admission.emptied.notify_waiters();
         }

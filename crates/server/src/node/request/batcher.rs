@@ -1,8 +1,8 @@
 //! Collects waiting requests into batches of limited size. Without load, a request is sent at once;
 //! while batches are in flight, the next batch fills. No request waits for others to join it.
 //!
-//! Every request waits for all log entries before its own. So bulk requests have their own queue and batches, and while other
-//! work is arriving, only a few of their bytes are in flight.
+//! Every request waits for all log entries before its own. So bulk requests have their own queue
+//! and batches, and while other work is arriving, only a few of their bytes are in flight.
 
 use std::{
     collections::VecDeque,
@@ -32,14 +32,16 @@ use crate::node::peers::AttemptError;
 
 /// For this long after other work has arrived, bulk requests yield.
 const YIELD_FOR: Duration = Duration::from_secs(1);
-/// While they yield, only a single request makes a batch larger than this, and none follows while twice as much is in flight, bytes.
+/// The size limit of a bulk batch while bulk requests yield, bytes. Only a batch of a single
+/// request may be larger. No batch is sent while twice this size is in flight.
 const PIECE_BYTES: usize = 256 << 10;
-/// If no batch has left for this long, one more may, beyond the usual limit. Otherwise a request would wait for a slow fsync once
-/// more in each batcher on its way. The time counts for every [`PIECE_BYTES`] or [`LATE_STEPS`] of the last batch, because more
-/// batches don't help a cluster that is only busy.
+/// If no batch was sent for this long, one extra batch may exceed the in-flight limit. Otherwise a
+/// request would wait for a slow fsync once more in each batcher on its way. The delay is
+/// multiplied by the size of the last batch, in units of [`PIECE_BYTES`] or [`LATE_STEPS`], because
+/// more batches don't help a cluster that is only busy.
 const LATE: Duration = Duration::from_millis(20);
 const LATE_STEPS: usize = 100;
-/// The most batches of one queue in flight, including those.
+/// The most batches of one queue in flight, including the extra batches.
 const LATE_IN_FLIGHT_MAX: usize = 32;
 
 /// Work that waits for a slot in a batch.
@@ -63,10 +65,9 @@ impl Submission {
         deadline: Instant,
     ) -> (Self, oneshot::Receiver<AttemptResult>) {
         let (reply, response) = oneshot::channel();
-        (
-            Self { commands, arrived: Instant::now(), deadline, was_taken: Arc::default(), reply },
-            response,
-        )
+        let submission =
+            Self { commands, arrived: Instant::now(), deadline, was_taken: Arc::default(), reply };
+        (submission, response)
     }
 
     /// Sends the response to the caller, which may be gone.
@@ -115,6 +116,7 @@ impl SubmissionQueue {
         if !work.commands.is_empty() {
             self.last_command_at = Some(submission.arrived);
         }
+
         if self.is_closed {
             submission.respond(Err(AttemptError::NotProposed));
         } else if backlog_of(work, &mut self.backlog).is_some_and(|backlog| !backlog.admit(work)) {
@@ -132,7 +134,9 @@ impl SubmissionQueue {
     /// The next batch; empty if nothing waits.
     fn take(&mut self, now: Instant, yields: bool) -> Vec<Submission> {
         let batch = self.fill(now, yields);
-        if let Some(backlog) = self.backlog.as_mut().filter(|_| !batch.is_empty()) {
+        if let Some(backlog) = &mut self.backlog
+            && !batch.is_empty()
+        {
             backlog.on_batch(now);
         }
         batch
@@ -145,42 +149,48 @@ impl SubmissionQueue {
         let mut load = EncodedCommands::tick();
         let adds_max = self.backlog.as_ref().map_or(usize::MAX, |backlog| backlog.adds_max(now));
         let mut adds = 0;
+
         for lane in &mut self.lanes {
             while let Some(next) = lane.front() {
-                let is_dead = next.deadline <= now || next.reply.is_closed();
+                let is_abandoned = next.deadline <= now || next.reply.is_closed();
                 let bytes = next.commands.bytes + next.commands.copied_bytes;
                 let has_capacity = load.has_capacity(next.commands.steps, bytes)
                     && adds < adds_max
                     && !(yields && load.bytes + bytes > PIECE_BYTES);
-                if !is_dead && !batch.is_empty() && !has_capacity {
+                if !is_abandoned && !batch.is_empty() && !has_capacity {
                     return batch;
                 }
+
                 let Some(next) = lane.pop_front() else { break };
                 if let Some(backlog) = backlog_of(&next.commands, &mut self.backlog) {
                     adds += next.commands.steps;
                     backlog.remove(&next.commands);
                 }
-                if is_dead {
+                if is_abandoned {
                     next.respond(Err(AttemptError::NotProposed));
                     continue;
                 }
+
                 load.steps += next.commands.steps;
                 load.bytes += bytes;
                 next.was_taken.store(true, Ordering::Relaxed);
                 batch.push(next);
             }
         }
+
+        // Every lane is empty now.
         self.ordered_queues = 0;
         batch
     }
 }
 
-/// The backlog that counts this work; `None` if the work isn't an add, or the batcher has no backlog.
+/// The backlog that counts this work; `None` if the work isn't an add, or the batcher has no
+/// backlog.
 fn backlog_of<'a>(
     work: &EncodedCommands,
     backlog: &'a mut Option<AddCommandBacklog>,
 ) -> Option<&'a mut AddCommandBacklog> {
-    backlog.as_mut().filter(|_| work.lane == PriorityLane::Add)
+    if work.lane == PriorityLane::Add { backlog.as_mut() } else { None }
 }
 
 /// A queue, and the signal for the task that empties it.
@@ -195,7 +205,8 @@ impl Pipeline {
         self.waiting.lock().expect("nothing panics while the queue is locked")
     }
 
-    /// Returns when work waits and `synced` is ready. Without work, an fsync wakes no thread for this.
+    /// Returns when work waits and `synced` is ready. Without work, an fsync wakes no thread for
+    /// this.
     async fn work_after(&self, synced: impl Future<Output = ()>) {
         while self.lock().is_empty() {
             self.arrived.notified().await;
@@ -203,67 +214,117 @@ impl Pipeline {
         synced.await;
     }
 
+    /// Sends this queue's batches until the future is dropped; see [`Batcher::run`].
     async fn run<F: Future<Output = ()>, S: Future<Output = ()>>(
         &self,
         in_flight_max: usize,
         next_sync: impl Fn() -> Option<S>,
-        yields: impl Fn(Instant) -> bool,
-        carry: impl Fn(Vec<Submission>) -> F,
+        should_yield: impl Fn(Instant) -> bool,
+        send: impl Fn(Vec<Submission>) -> F,
     ) {
         let mut in_flight: Vec<InFlight<F>> = Vec::with_capacity(in_flight_max);
+        // When the last batch counts as late, and the fsync that it waits for.
         let mut late_at = None;
         let mut syncing = pin!(None::<S>);
+
         loop {
-            let (arrived, now) = (self.arrived.notified(), Instant::now());
-            let yields = yields(now);
-            let sent_bytes = in_flight.iter().map(|in_flight| in_flight.bytes).sum::<usize>();
-            let is_full =
-                in_flight.len() >= in_flight_max || yields && sent_bytes >= 2 * PIECE_BYTES;
-            let extra_at = late_at
-                .filter(|_| in_flight.len() < LATE_IN_FLIGHT_MAX && sent_bytes < BATCH_BYTES);
-            if is_full && extra_at.is_none_or(|at| now < at) {
-                next_event(&mut in_flight, extra_at.map(sleep_until)).await;
+            let arrived = self.arrived.notified();
+            let now = Instant::now();
+            let yields = should_yield(now);
+            let window = SendWindow::new(&in_flight, in_flight_max, yields, late_at);
+            let is_extra_due = window.extra_at.is_some_and(|extra_at| now >= extra_at);
+
+            // Wait for a free slot, or until an extra batch is due.
+            if window.is_full && !is_extra_due {
+                next_event(&mut in_flight, window.extra_at.map(sleep_until)).await;
                 continue;
             }
-            let may_wait = !is_full && !in_flight.is_empty() && extra_at.is_none_or(|at| now < at);
-            if let Some(synced) = syncing.as_mut().as_pin_mut().filter(|_| may_wait) {
-                let synced = async move {
-                    match extra_at {
-                        Some(late_at) => _ = timeout_at(late_at, synced).await,
-                        None => synced.await,
-                    }
-                };
+
+            // Let the next batch fill while the last batch waits for its fsync.
+            if !is_extra_due
+                && !in_flight.is_empty()
+                && let Some(synced) = syncing.as_mut().as_pin_mut()
+            {
+                let synced = synced_or_late(synced, window.extra_at);
                 if next_event(&mut in_flight, Some(self.work_after(synced))).await {
                     syncing.set(None);
                 }
                 continue;
             }
-            let (batch, has_taken_all, is_overloaded) = {
-                let mut waiting = self.lock();
-                (
-                    waiting.take(now, yields),
-                    waiting.is_empty(),
-                    waiting
-                        .backlog
-                        .as_ref()
-                        .is_some_and(|backlog| backlog.was_recently_overloaded(now)),
-                )
-            };
+
+            // Take the next batch, or wait for work.
+            let NextBatch { batch, has_taken_all, is_overloaded } = self.take_batch(now, yields);
             if batch.is_empty() {
                 next_event(&mut in_flight, Some(arrived)).await;
                 continue;
             }
+
             let bytes = batch.iter().map(|submission| submission.commands.bytes).sum::<usize>();
             let steps = batch.iter().map(|submission| submission.commands.steps).sum::<usize>();
-            let size = u16::try_from((bytes / PIECE_BYTES).max(steps / LATE_STEPS).max(1));
-            // In an overload, work must wait here, where lease holders go first. But yielding causes a backlog by itself.
-            late_at =
-                size.ok().filter(|_| yields || !is_overloaded).map(|size| now + LATE * size.into());
+            // An overload allows no extra batch: work must wait here, where lease holders go first.
+            // That doesn't apply while yielding, which causes a backlog by itself.
+            late_at = if yields || !is_overloaded { late_time(now, bytes, steps) } else { None };
             // Full batches gain nothing from waiting.
-            syncing.set(next_sync().filter(|_| has_taken_all));
-            in_flight.push(InFlight { bytes, future: Box::pin(carry(batch)) });
+            syncing.set(if has_taken_all { next_sync() } else { None });
+
+            // Send the batch, and poll it once so that it starts.
+            in_flight.push(InFlight { bytes, future: Box::pin(send(batch)) });
             next_event(&mut in_flight, Some(async {})).await;
         }
+    }
+
+    fn take_batch(&self, now: Instant, yields: bool) -> NextBatch {
+        let mut waiting = self.lock();
+        let batch = waiting.take(now, yields);
+        let has_taken_all = waiting.is_empty();
+        let is_overloaded =
+            waiting.backlog.as_ref().is_some_and(|backlog| backlog.was_recently_overloaded(now));
+        NextBatch { batch, has_taken_all, is_overloaded }
+    }
+}
+
+/// A batch to send, and the state of the queue from which it was taken.
+struct NextBatch {
+    /// Empty if nothing waits.
+    batch: Vec<Submission>,
+    has_taken_all: bool,
+    is_overloaded: bool,
+}
+
+/// Whether the batches in flight allow another batch.
+struct SendWindow {
+    /// Whether the usual limit is reached.
+    is_full: bool,
+    /// When an extra batch may be sent in spite of that limit; see [`LATE`].
+    extra_at: Option<Instant>,
+}
+
+impl SendWindow {
+    fn new<F>(
+        in_flight: &[InFlight<F>],
+        in_flight_max: usize,
+        yields: bool,
+        late_at: Option<Instant>,
+    ) -> Self {
+        let sent_bytes = in_flight.iter().map(|batch| batch.bytes).sum::<usize>();
+        let is_full = in_flight.len() >= in_flight_max || yields && sent_bytes >= 2 * PIECE_BYTES;
+        let allows_extra = in_flight.len() < LATE_IN_FLIGHT_MAX && sent_bytes < BATCH_BYTES;
+        Self { is_full, extra_at: if allows_extra { late_at } else { None } }
+    }
+}
+
+/// When a batch of this size counts as late, if it is sent now; `None` if it is too large ever to
+/// count as late.
+fn late_time(now: Instant, bytes: usize, steps: usize) -> Option<Instant> {
+    let units = u16::try_from((bytes / PIECE_BYTES).max(steps / LATE_STEPS).max(1)).ok()?;
+    Some(now + LATE * units.into())
+}
+
+/// Waits for an fsync, at most until `late_at`.
+async fn synced_or_late(synced: impl Future<Output = ()>, late_at: Option<Instant>) {
+    match late_at {
+        Some(late_at) => _ = timeout_at(late_at, synced).await,
+        None => synced.await,
     }
 }
 
@@ -290,22 +351,23 @@ impl Batcher {
         batcher
     }
 
-    /// Waits for one attempt at `work`, at most until `deadline`. If the future is dropped, work that
-    /// isn't in a batch yet is withdrawn.
+    /// Waits for one attempt at `work`, at most until `deadline`. If the future is dropped, work
+    /// that isn't in a batch yet is withdrawn.
     pub(crate) async fn submit(&self, work: EncodedCommands, deadline: Instant) -> AttemptResult {
         self.enqueue(work, deadline).outcome().await
     }
 
-    /// Queues work. Within a lane, earlier work is sent earlier, except that small work overtakes bulk work, unless both have
-    /// groups or unique keys in one queue.
+    /// Queues work. Within a lane, earlier work is sent earlier, except that small work overtakes
+    /// bulk work, unless both have groups or unique keys in one queue.
     pub(super) fn enqueue(
         &self,
         work: EncodedCommands,
         deadline: Instant,
     ) -> PendingSubmission<'_> {
-        let must_follow =
+        let must_follow_bulk =
             work.ordered_queues != 0 && work.ordered_queues & self.bulk.lock().ordered_queues != 0;
-        let pipeline = if work.is_bulk() || must_follow { &self.bulk } else { &self.small };
+        let pipeline = if work.is_bulk() || must_follow_bulk { &self.bulk } else { &self.small };
+
         let (submission, reply) = Submission::new(work, deadline);
         let was_taken = Arc::clone(&submission.was_taken);
         pipeline.lock().push(submission);
@@ -313,21 +375,23 @@ impl Batcher {
         PendingSubmission { pipeline, deadline, was_taken, reply }
     }
 
-    /// Sends batches with `carry` until the future is dropped, usually `in_flight_max` of each queue at a time. The
-    /// futures are first polled in the order of the batches, so proposals keep their order.
+    /// Sends batches with `send` until the future is dropped, usually `in_flight_max` of each queue
+    /// at a time. The futures are first polled in the order of the batches, so proposals keep their
+    /// order.
     ///
-    /// The next small batch keeps filling until the last one has finished, or its `next_sync` is ready. It would have to wait
-    /// for that fsync anyway, and later requests would have to wait for two.
+    /// The next small batch keeps filling until the last one has finished, or its `next_sync` is
+    /// ready. It would have to wait for that fsync anyway, and later requests would have to wait
+    /// for two.
     pub(crate) async fn run<F: Future<Output = ()>, S: Future<Output = ()>>(
         &self,
         in_flight_max: usize,
         next_sync: impl Fn() -> Option<S>,
-        carry: impl Fn(Vec<Submission>) -> F,
+        send: impl Fn(Vec<Submission>) -> F,
     ) {
         let has_other_work =
             |now| self.small.lock().last_command_at.is_some_and(|at| now < at + YIELD_FOR);
-        let small = self.small.run(in_flight_max, next_sync, |_| false, &carry);
-        let bulk = self.bulk.run(in_flight_max, no_sync, has_other_work, &carry);
+        let small = self.small.run(in_flight_max, next_sync, |_| false, &send);
+        let bulk = self.bulk.run(in_flight_max, no_sync, has_other_work, &send);
         tokio::join!(biased; small, bulk);
     }
 
@@ -363,6 +427,7 @@ impl PendingSubmission<'_> {
         if let Ok(Ok(attempt)) = timeout_at(self.deadline, self.reply).await {
             return attempt;
         }
+
         // `take` sets the flag while it holds this lock, and never takes work whose deadline has
         // passed. So work that isn't taken by now never will be.
         let _waiting = self.pipeline.lock();
@@ -371,7 +436,8 @@ impl PendingSubmission<'_> {
     }
 }
 
-/// Polls the batches, oldest first, until one of them or `event` finishes. Returns whether it was `event`.
+/// Polls the batches, oldest first, until one of them or `event` finishes. Returns whether it was
+/// `event`.
 async fn next_event<F: Future<Output = ()>>(
     in_flight: &mut Vec<InFlight<F>>,
     event: Option<impl Future<Output = ()>>,

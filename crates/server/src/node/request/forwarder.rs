@@ -28,14 +28,15 @@ async fn forward(routing: Arc<Routing>, batch: Vec<Submission>) {
     let now = Instant::now();
     let remaining = |submission: &Submission| submission.deadline.saturating_duration_since(now);
     let timeout = batch.iter().map(remaining).max().unwrap_or_default() + RESPONSE_MARGIN;
-    let submitted = batch
+    let command_batches = batch
         .iter()
         .map(|submission| CommandBatch {
             commands: submission.commands.commands.to_vec(),
             remaining_ms: whole_ms(remaining(submission)),
         })
         .collect();
-    match routing.request_from_leader(&route, &Request::Submit(submitted), timeout).await {
+
+    match routing.request_from_leader(&route, &Request::Submit(command_batches), timeout).await {
         Ok(Response::Submitted(attempts)) if attempts.len() == batch.len() => {
             for (submission, attempt) in batch.into_iter().zip(attempts) {
                 submission.respond(attempt);

@@ -18,12 +18,13 @@ use crate::node::{
     routing::{Route, Routing},
 };
 
-/// How many entries may be in flight. Meanwhile the next entry fills. With two, the leader syncs one while the other travels to
-/// distant servers and back. With four, an entry carried 21 requests instead of 38, and a job cost 10 to 15 % more CPU time.
-/// A pause between entries makes them larger, but nothing faster.
+/// How many entries may be in flight. Meanwhile the next entry fills. With two, the leader syncs
+/// one while the other travels to distant servers and back. With four, an entry carried 21 requests
+/// instead of 38, and a job cost 10 to 15 % more CPU time. A pause between entries makes them
+/// larger, but nothing faster.
 const ENTRIES_IN_FLIGHT: usize = 2;
-/// How long an entry may still get its outcome after this node lost the leadership. The next leader usually
-/// commits the entries that were in flight.
+/// How long an entry may still get its outcome after this node lost the leadership. The next leader
+/// usually commits the entries that were in flight.
 const AFTER_TERM_END: Duration = Duration::from_millis(100);
 /// How long an entry keeps its in-flight slot after the deadline of its last caller.
 const AFTER_DEADLINE: Duration = Duration::from_secs(1);
@@ -34,7 +35,7 @@ pub(crate) struct Proposer {
     replica: Replica<Machine>,
     routing: Arc<Routing>,
     cluster_clock: Arc<ClusterClock>,
-    adds: Arc<Histogram>,
+    add_durations: Arc<Histogram>,
     responder: Responder,
 }
 
@@ -43,10 +44,10 @@ impl Proposer {
         replica: Replica<Machine>,
         routing: Arc<Routing>,
         cluster_clock: Arc<ClusterClock>,
-        adds: Arc<Histogram>,
+        add_durations: Arc<Histogram>,
         responder: Responder,
     ) -> Self {
-        Self { replica, routing, cluster_clock, adds, responder }
+        Self { replica, routing, cluster_clock, add_durations, responder }
     }
 
     /// Proposes batches until the future is dropped.
@@ -66,22 +67,24 @@ impl Proposer {
             respond_to_all(batch, AttemptError::NotProposed);
             return;
         };
+
         let commands: Vec<_> =
             batch.iter().flat_map(|submission| submission.commands.commands.iter()).collect();
         let entry = codec::encode_entry(stamp, commands.iter().copied());
         let last_deadline = batch.iter().map(|submission| submission.deadline).max();
-        let outcomes = tokio::select! {
+        let result = tokio::select! {
             biased;
-            proposed = self.replica.propose(entry) => proposed,
+            result = self.replica.propose(entry) => result,
             () = self.wait_until_outcome_lost(&route, last_deadline) => Err(ProposeError::Unknown),
         };
-        match outcomes {
+
+        match result {
             Ok(outcomes) => {
                 let now = Instant::now();
-                for add in
-                    batch.iter().filter(|submission| submission.commands.lane == PriorityLane::Add)
-                {
-                    self.adds.record(now - add.arrived);
+                let adds =
+                    batch.iter().filter(|submission| submission.commands.lane == PriorityLane::Add);
+                for add in adds {
+                    self.add_durations.record(now - add.arrived);
                 }
                 self.responder.respond(batch, outcomes);
             }
@@ -96,18 +99,19 @@ impl Proposer {
 
     /// Returns when an entry in flight can no longer be expected to get its outcome.
     async fn wait_until_outcome_lost(&self, route: &Route, last_deadline: Option<Instant>) {
-        let term_not_started = async {
-            // If this node becomes the leader of the same term again, the entry can still be acknowledged.
+        let leadership_lost = async {
+            // If this node becomes the leader of the same term again, the entry can still be
+            // acknowledged.
             while self.routing.route() == *route {
                 self.routing.rerouted(route).await;
                 sleep(AFTER_TERM_END).await;
             }
         };
-        let too_late = last_deadline.unwrap_or_else(Instant::now) + AFTER_DEADLINE;
+        let give_up_at = last_deadline.unwrap_or_else(Instant::now) + AFTER_DEADLINE;
         tokio::select! {
             biased;
-            () = term_not_started => {}
-            () = sleep_until(too_late) => {}
+            () = leadership_lost => {}
+            () = sleep_until(give_up_at) => {}
         }
     }
 }

@@ -46,7 +46,7 @@ pub(crate) struct RequestExecutor {
     forwarding_batcher: Arc<Batcher>,
     reads: Arc<LinearizableReads>,
     /// How long adds took from their arrival at this node, while it led, to their outcome.
-    adds: Arc<Histogram>,
+    add_durations: Arc<Histogram>,
 }
 
 impl RequestExecutor {
@@ -68,11 +68,12 @@ impl RequestExecutor {
             proposal_batcher: Arc::new(Batcher::shedding()),
             forwarding_batcher: Arc::default(),
             reads: Arc::new(LinearizableReads::new(shared.replica.clone(), Arc::clone(routing))),
-            adds: Arc::new(Histogram::new(ADD_BOUNDS_MS)),
+            add_durations: Arc::new(Histogram::new(ADD_BOUNDS_MS)),
         }
     }
 
-    /// Starts the tasks that propose commands on Raft's threads, forward them to the leader, and serve reads.
+    /// Starts the tasks that propose commands on Raft's threads, forward them to the leader, and
+    /// serve reads.
     pub(crate) fn start(
         &self,
         shared: &Shared,
@@ -80,20 +81,24 @@ impl RequestExecutor {
         claims: Arc<dyn StandbyClaims>,
         raft_threads: &DedicatedRuntime,
     ) {
-        let (lifecycle, routing) = (&shared.lifecycle, || Arc::clone(&self.routing));
+        let lifecycle = &shared.lifecycle;
+        let routing = || Arc::clone(&self.routing);
+
         let cluster_clock = Arc::clone(&self.cluster_clock);
-        let (replica, adds) = (shared.replica.clone(), Arc::clone(&self.adds));
-        let answering = Responder {
+        let replica = shared.replica.clone();
+        let add_durations = Arc::clone(&self.add_durations);
+        let responder = Responder {
             payloads: Arc::clone(payloads),
             proposal_batcher: Arc::clone(&self.proposal_batcher),
         };
         let standby =
             StandbyMatcher { replica: replica.clone(), guard: Arc::clone(&self.guard), claims };
-        let proposer = Proposer::new(replica, routing(), cluster_clock, adds, answering);
-        // The proposer runs on Raft's threads, because a message between two runtimes wakes a thread on
-        // each side.
+        let proposer = Proposer::new(replica, routing(), cluster_clock, add_durations, responder);
+        // The proposer runs on Raft's threads, because a message between two runtimes wakes a
+        // thread on each side.
         let proposing = proposer.run(Arc::clone(&self.proposal_batcher), standby);
         raft_threads.spawn(lifecycle.until_stopped(proposing));
+
         let forwarding = forwarder::run(Arc::clone(&self.forwarding_batcher), routing());
         lifecycle.spawn_until_stopped(forwarding);
         lifecycle.spawn_until_stopped(Arc::clone(&self.reads).run());
@@ -111,7 +116,7 @@ impl RequestExecutor {
 
     /// How long adds took while this node led.
     pub(crate) fn adds(&self) -> HistogramSnapshot {
-        self.adds.timings()
+        self.add_durations.timings()
     }
 
     /// The load of this node, and its limits.
@@ -144,17 +149,17 @@ impl RequestExecutor {
                 Ok(first) if outcomes.is_empty() => outcomes = first,
                 Ok(more) => outcomes.extend(more),
                 Err(reason) if outcomes.is_empty() => return Err(reason),
-                // An earlier piece was already applied, so the request as a whole is neither applied nor
-                // refused.
+                // An earlier piece was already applied, so the request as a whole is neither
+                // applied nor refused.
                 Err(_) => return Err(Unavailable::OutcomeUnknown),
             }
         }
         Ok(outcomes)
     }
 
-    /// Sends work to the current leader, again and again, until it has outcomes or the deadline has
-    /// passed. An attempt that begins before the deadline has at least [`ATTEMPT_TIMEOUT`]. Repeating a
-    /// command is safe, because each command has an identity.
+    /// Sends work to the current leader, and retries until it has outcomes or the deadline has
+    /// passed. An attempt that begins before the deadline has at least [`ATTEMPT_TIMEOUT`].
+    /// Repeating a command is safe, because each command has an identity.
     pub(crate) async fn execute(
         &self,
         work: EncodedCommands,
@@ -172,6 +177,7 @@ impl RequestExecutor {
                 Ok(outcomes) => return Ok(outcomes),
                 Err(attempt_error) => retry.record(attempt_error)?,
             }
+
             if Instant::now() >= deadline {
                 break;
             }
@@ -214,16 +220,16 @@ impl RequestExecutor {
     /// Queues commands that another node forwarded. Fails if this node doesn't lead.
     pub(crate) fn enqueue_forwarded(
         &self,
-        submitted: &CommandBatch,
+        batch: &CommandBatch,
         remaining: Duration,
     ) -> Result<PendingSubmission<'_>, AttemptError> {
         if !self.routing.leads() {
             return Err(AttemptError::NotProposed);
         }
         self.check_writable()?;
-        let deadline =
-            Instant::now() + remaining.min(Duration::from_millis(submitted.remaining_ms));
-        let mut work = EncodedCommands::received(&submitted.commands).map_err(|reason| {
+
+        let deadline = Instant::now() + remaining.min(Duration::from_millis(batch.remaining_ms));
+        let mut work = EncodedCommands::received(&batch.commands).map_err(|reason| {
             tracing::warn!(%reason, "refused a peer's unreadable command");
             AttemptError::NotProposed
         })?;
@@ -231,13 +237,15 @@ impl RequestExecutor {
             let commands: Vec<_> = work.decoded().collect();
             work.add_steps_to_end(self.guard.steps_to_end(&commands).iter().sum());
         }
+
         let mut work = self.guard.admit(work)?;
         work.admit(&self.admission)?;
         Ok(self.proposal_batcher.enqueue(work, deadline))
     }
 
-    /// Keeps all commands out of a log that is too old for them. Its replicas may be unable to read them. Also keeps everything,
-    /// even ticks, out of the log of replicas that differ with no majority: each entry could spread the difference.
+    /// Refuses all commands while the log's version is too old, because some replicas may be unable
+    /// to read them. Also refuses everything, even ticks, while the replicas have diverged and no
+    /// majority agrees, because each entry could spread the divergence.
     fn check_writable(&self) -> Result<(), AttemptError> {
         if self.upgrade.has_reached(Version::OLDEST_SERVED)
             && !self.health.replicas().stops_writes()
@@ -253,7 +261,8 @@ impl RequestExecutor {
         self.guard.check_memory(work).map_err(Unavailable::NotApplied)
     }
 
-    /// The error for work whose deadline has passed. It may have waited for the replicas to agree, or for space on a disk.
+    /// The error for work whose deadline has passed. It may have waited for the replicas to agree,
+    /// or for space on a disk.
     pub(crate) fn timeout_error_for(
         &self,
         work: &EncodedCommands,

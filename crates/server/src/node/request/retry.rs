@@ -11,8 +11,8 @@ use crate::node::{
     routing::{Route, Routing},
 };
 
-/// The shortest time that an attempt gets, even with a shorter `hold`. A `hold` of 0 means that the request
-/// shouldn't wait for a leader; it must still succeed when there is a leader.
+/// The shortest time that an attempt gets, even with a shorter `hold`. A `hold` of 0 means that the
+/// request shouldn't wait for a leader; it must still succeed when there is a leader.
 pub(crate) const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The result of one attempt: one outcome for each command.
@@ -25,12 +25,14 @@ pub(crate) struct RetryState {
 }
 
 impl RetryState {
-    /// Whether an attempt may have been proposed. If so, a later refusal doesn't make the outcome certain.
+    /// Whether an attempt may have been proposed. If so, a later refusal doesn't make the outcome
+    /// certain.
     pub(crate) fn may_be_proposed(self) -> bool {
         self.may_be_proposed
     }
 
-    /// Records a failed attempt. An error ends the request: it was refused, and certainly never proposed.
+    /// Records a failed attempt. An error ends the request: it was refused, and certainly never
+    /// proposed.
     pub(crate) fn record(&mut self, attempt_error: AttemptError) -> Result<(), Unavailable> {
         match attempt_error {
             AttemptError::Unknown => self.may_be_proposed = true,
@@ -70,9 +72,9 @@ impl Backoff {
     const FIRST: Duration = Duration::from_millis(2);
     const LONGEST: Duration = Duration::from_millis(50);
 
-    /// Pauses. Each pause is twice as long as the previous one, up to the longest. After a change of leader
-    /// the pauses start again with the shortest, because failures at the old leader say nothing about the new
-    /// one.
+    /// Pauses. Each pause is twice as long as the previous pause, up to a limit. After a change of
+    /// leader the pauses start again with the shortest, because failures at the old leader say
+    /// nothing about the new one.
     pub(crate) async fn pause(&mut self, routing: &Routing, route: &Route) {
         Box::pin(self.pause_unless(routing.rerouted(route))).await;
     }
@@ -105,8 +107,8 @@ mod tests {
         before.elapsed().as_millis()
     }
 
-    // Situation: attempts fail, the leader changes, and further attempts fail. Claim: the pauses double up to
-    // the longest, and start again with the shortest after the change.
+    // Situation: attempts fail, the leader changes, and further attempts fail. Claim: the pauses
+    // double up to the longest, and start again with the shortest after the change.
     #[tokio::test(start_paused = true)]
     async fn the_backoff_starts_over_with_a_new_leader() {
         let mut backoff = Backoff::default();

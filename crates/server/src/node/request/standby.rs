@@ -1,6 +1,8 @@
-//! Puts waiting claims into the entry that adds their jobs, which saves each job an entry and its fsync.
+//! Puts waiting claims into the entry that adds their jobs, which saves each job an entry and its
+//! fsync.
 //!
-//! These are ordinary claims, so the rules decide what they get. One that gets nothing goes back to the wait list.
+//! These are ordinary claims, so the state machine decides what they get. A claim that gets nothing
+//! goes back to the wait list.
 
 use std::{
     collections::BTreeMap,
@@ -64,8 +66,11 @@ impl StandbyClaim {
 impl StandbyReceiver {
     /// Waits for the claim's entry. `None` if the claim was withdrawn instead.
     pub(crate) async fn outcome(self) -> Option<AttemptResult> {
-        let lost = || self.was_taken.load(Ordering::Relaxed).then_some(Err(AttemptError::Unknown));
-        self.reply.await.ok().or_else(lost)
+        match self.reply.await {
+            Ok(attempt) => Some(attempt),
+            Err(_) if self.was_taken.load(Ordering::Relaxed) => Some(Err(AttemptError::Unknown)),
+            Err(_) => None,
+        }
     }
 }
 
@@ -85,8 +90,9 @@ impl StandbyMatcher {
             load.steps += commands.steps;
             load.bytes += commands.bytes + commands.copied_bytes;
         }
-        for (kind, is_private, mut jobs) in self.awaited_in(&batch) {
-            while jobs > 0
+
+        for (kind, is_private, mut jobs_left) in self.awaited_in(&batch) {
+            while jobs_left > 0
                 && let Some(claim) = self.claims.take(&kind, is_private)
             {
                 let StandbyClaim { mut submission, jobs_max } = claim;
@@ -98,9 +104,10 @@ impl StandbyMatcher {
                 {
                     return batch;
                 }
+
                 load.steps += work.steps;
                 load.bytes += work.bytes;
-                jobs = jobs.saturating_sub(jobs_max);
+                jobs_left = jobs_left.saturating_sub(jobs_max);
                 submission.commands = work;
                 submission.was_taken.store(true, Ordering::Relaxed);
                 batch.push(submission);
@@ -109,27 +116,34 @@ impl StandbyMatcher {
         batch
     }
 
-    /// The batch's jobs that claims wait for: each kind, whether its queue is private, and its number of jobs.
+    /// The batch's jobs that claims wait for: each kind, whether its queue is private, and its
+    /// number of jobs.
     fn awaited_in(&self, batch: &[Submission]) -> Vec<(JobKind, bool, u32)> {
-        let (mut kinds, mut positions) = (Vec::<(&JobKind, u32)>::new(), BTreeMap::new());
         // A large entry may take so long that it would use up a short lease.
         if batch.iter().any(|submission| submission.commands.is_bulk()) {
             return Vec::new();
         }
+
+        // Count the due jobs of each kind, in the order in which the kinds first appear.
+        let mut kinds = Vec::<(&JobKind, u32)>::new();
+        let mut positions = BTreeMap::new();
         for (kind, jobs) in
             batch.iter().flat_map(|submission| &submission.commands.commands.due_jobs)
         {
             let position = *positions.entry(kind).or_insert(kinds.len());
             match kinds.get_mut(position) {
-                Some(earlier) => earlier.1 += jobs,
+                Some((_, count)) => *count += jobs,
                 None => kinds.push((kind, *jobs)),
             }
         }
+
         kinds.retain(|(kind, _)| self.claims.is_awaited(kind));
         if kinds.is_empty() {
             return Vec::new();
         }
-        // This is one of Raft's threads, and the other may be applying a long entry.
+
+        // Don't block on the state's lock: this runs on one of Raft's threads, and the other thread
+        // may be applying a long entry.
         let awaited = self.replica.try_read_machine(|machine| {
             let state = machine.state();
             // Earlier jobs belong to the claims that they have woken.
@@ -151,6 +165,7 @@ pub(super) fn count_due_jobs(command: &Command, counts: &mut Vec<(JobKind, u32)>
     if jobs.len() > BULK_STEPS || conditions.iter().any(|conditions| !conditions.needs.is_empty()) {
         return;
     }
+
     for job in jobs {
         if job.delay != Delay::None || job.group.is_some() || !job.depends_on.is_empty() {
             continue;

@@ -24,14 +24,18 @@ use crate::node::{
     health::Pressure,
 };
 
-/// The size limit of a batch, bytes. Only a batch of a single request may exceed it (guarantees, rule 9).
+/// The size limit of a batch, bytes. Only a batch of a single request may exceed it (guarantees,
+/// rule 9).
 pub(super) const BATCH_BYTES: usize = 4 << 20;
-/// The limit of steps on jobs in a batch. Only a batch of a single request may exceed it (guarantees, rule 9).
+/// The limit of steps on jobs in a batch. Only a batch of a single request may exceed it
+/// (guarantees, rule 9).
 pub(super) const BATCH_STEPS: usize = 2_000;
-/// Work with more bytes is bulk work, and so are adds with more steps. Work of one or two steps may have four times the bytes.
+/// Work with more bytes is bulk work, and so are adds with more steps. Work of one or two steps may
+/// have four times the bytes.
 pub(super) const BULK_BYTES: usize = 64 << 10;
 pub(super) const BULK_STEPS: usize = 256;
-/// Searching the names of a job that has saved the most, and freeing its values, cost about as much as this many jobs.
+/// Searching the names of a job that has saved the most, and freeing its values, cost about as much
+/// as this many jobs.
 const STEPS_TO_SAVE: usize = 4;
 const STEPS_TO_FORGET: usize = 50;
 /// A new `share_max_leased` visits up to 600 shares at once.
@@ -47,28 +51,31 @@ pub(crate) struct EncodedCommands {
     pub(crate) bytes: usize,
     /// How many jobs the commands may change or look up.
     pub(crate) steps: usize,
-    /// The part of `steps` that visits the dependencies of ending jobs. Only the state knows it, and it adds no bytes.
+    /// The part of `steps` that visits the dependencies of ending jobs. Only the state knows it,
+    /// and it adds no bytes.
     pub(super) steps_to_end: usize,
     /// Whether a command is a claim.
     pub(super) has_claims: bool,
-    /// One of 64 bits for each queue to which the commands add a job with a group or a unique key.
+    /// A 64-bit hash mask of the queues to which the commands add a job with a group or a unique
+    /// key.
     pub(super) ordered_queues: u64,
     /// The lane of the least urgent command.
     pub(crate) lane: PriorityLane,
-    /// The step of a shortage from which one of the commands is refused.
+    /// The lowest resource pressure at which one of the commands is refused.
     pub(super) refused_from: Pressure,
-    /// Whether a command has a long error or progress, which it can do without.
+    /// Whether a command has a long error or progress text, which may be shortened or dropped.
     pub(super) has_texts: bool,
     /// Whether a command is a save, a wait, a signal, a message, a restart or a page of children.
     pub(super) has_saves: bool,
-    /// The bytes that the commands give to jobs beyond their own size.
+    /// The bytes that the commands copy into jobs, in addition to the commands' own size.
     pub(super) copied_bytes: usize,
-    /// The schedules whose jobs the commands add, and how often. `copied_bytes` doesn't count them yet.
+    /// The schedules whose jobs the commands add, and how often. `copied_bytes` doesn't count them
+    /// yet.
     pub(super) schedules: Vec<(ScheduleName, usize)>,
     /// Counts this work as on its way into the state, at the leader.
     pub(super) in_flight_guard: Option<Arc<InFlightBytesGuard>>,
-    /// The permit that counts this work as in progress. It belongs to the work, not to the caller, so that work in a
-    /// queue still counts after its caller has gone.
+    /// The permit that counts this work as in progress. It belongs to the work, not to the caller,
+    /// so that work in a queue still counts after its caller has gone.
     pub(super) permit: Option<Arc<Permit>>,
 }
 
@@ -127,8 +134,8 @@ impl EncodedCommands {
         pieces
     }
 
-    /// Work from a peer. Decodes each command, because a command that this version can't read would stop every replica
-    /// once it is in the log.
+    /// Work from a peer. Decodes each command, because a command that this version can't read would
+    /// stop every replica once it is in the log.
     pub(crate) fn received(commands: &[Bytes]) -> Result<Self, CodecError> {
         let mut work = Self::tick();
         for encoded in commands {
@@ -173,6 +180,7 @@ impl EncodedCommands {
                 bytes_max: codec::COMMAND_BYTES_MAX,
             });
         }
+
         let permit = admission.admit(self.lane, self.commands.len(), self.bytes)?;
         self.permit = Some(Arc::new(permit));
         Ok(())
@@ -198,7 +206,8 @@ impl EncodedCommands {
         self.bytes > bytes_max || self.lane == PriorityLane::Add && self.steps > BULK_STEPS
     }
 
-    /// The lane in which this work waits for a batch. Saves and signals take turns with adds, because any number of them may come.
+    /// The lane in which this work waits for a batch. Saves and signals take turns with adds,
+    /// because any number of them may come.
     pub(super) fn waiting_lane(&self) -> PriorityLane {
         if self.has_saves && self.lane == PriorityLane::Claim {
             PriorityLane::Add
@@ -223,22 +232,24 @@ fn ordered_queues(command: &Command) -> u64 {
 /// How many jobs a command may change or look up.
 fn steps(command: &Command) -> usize {
     let NewJobs { jobs, modes, .. } = command.new_jobs();
-    // Each dependency counts like a job, because looking it up and recording it costs about as much.
-    let to_add = || {
+    // Each dependency counts like a job, because looking it up and recording it costs about as
+    // much.
+    let steps_to_add = || {
         jobs.iter().map(|job| 1 + job.depends_on.len()).sum::<usize>() + modes.map_or(0, <[_]>::len)
     };
+
     match command {
         Command::Add(_)
         | Command::AddWithConditions(_)
         | Command::AddUnique(_)
-        | Command::AddToExistingQueue(_) => to_add(),
-        Command::AddChildren(_) => STEPS_TO_SAVE + to_add(),
+        | Command::AddToExistingQueue(_) => steps_to_add(),
+        Command::AddChildren(_) => STEPS_TO_SAVE + steps_to_add(),
         Command::Claim(_) | Command::ClaimWithCapacity(_) => {
             command.claim().map_or(1, steps_to_claim)
         }
         Command::Heartbeat(heartbeat) => heartbeat.items.len(),
         Command::Complete(_) | Command::CompleteWithConditions(_) | Command::CompleteUnique(_) => {
-            1 + to_add()
+            1 + steps_to_add()
         }
         Command::Operate(operation) => steps_of_action(&operation.action),
         Command::OperateIf(operation, _) => steps_of_action(&operation.action),
@@ -271,8 +282,8 @@ fn steps(command: &Command) -> usize {
             // Each changed name is compared with all saved ones.
             changed.map_or(STEPS_TO_SAVE, |count| STEPS_TO_FORGET + count * STEPS_TO_SAVE)
         }
-        Command::Restricted(within) if visits_all_parents(&within.command) => BATCH_STEPS,
-        Command::Restricted(within) => steps(&within.command),
+        Command::Restricted(restricted) if visits_all_parents(&restricted.command) => BATCH_STEPS,
+        Command::Restricted(restricted) => steps(&restricted.command),
         Command::FireSchedule(fire) => fire.times.len().max(1),
         Command::EvictFinishedJobs(eviction) => {
             usize::try_from(eviction.max_jobs).unwrap_or(usize::MAX)
@@ -280,7 +291,8 @@ fn steps(command: &Command) -> usize {
     }
 }
 
-/// Whether a command of a token for some queues must check that no parent has children beyond them.
+/// Whether a command that is restricted to some queues must check that no parent has children in
+/// other queues.
 fn visits_all_parents(command: &Command) -> bool {
     let action = match command {
         Command::Operate(operation) => &operation.action,
@@ -296,7 +308,7 @@ fn steps_of_action(action: &Action) -> usize {
         | Action::DiscardJobs(DiscardJobs { limit, .. }) => {
             usize::try_from(*limit).unwrap_or(usize::MAX)
         }
-        Action::Bulk(on) => on.jobs.len().max(1),
+        Action::Bulk(bulk) => bulk.jobs.len().max(1),
         Action::EraseArchived(erase) => erase.jobs.len().max(1),
         Action::ConfigureQueue(configure) | Action::ConfigureQueueWithPeriod(configure, _)
             if configure.shares.max_leased != Patch::Keep =>
@@ -311,8 +323,8 @@ fn steps_of_action(action: &Action) -> usize {
 
 /// A claim looks for each of its work types in each of its queues.
 fn steps_to_claim(claim: &Claim) -> usize {
-    let looks = claim.queues.len().max(1) * claim.work_types.len().max(1);
-    usize::try_from(claim.max).unwrap_or(usize::MAX).saturating_add(looks / READS_PER_STEP)
+    let lookups = claim.queues.len().max(1) * claim.work_types.len().max(1);
+    usize::try_from(claim.max).unwrap_or(usize::MAX).saturating_add(lookups / READS_PER_STEP)
 }
 
 #[cfg(test)]
@@ -335,8 +347,9 @@ mod tests {
         assert!(EncodedCommands::cut(&[]).is_empty());
     }
 
-    // Situation: few jobs with very many dependencies each, and claims of few jobs that name very many queues and work
-    // types. Claim: the look-ups count as steps, so such commands don't all go into one entry.
+    // Situation: few jobs with very many dependencies each, and claims of few jobs that name very
+    // many queues and work types. Claim: the look-ups count as steps, so such commands don't all go
+    // into one entry.
     #[test]
     fn what_a_command_has_looked_up_counts_as_its_work() {
         let waiting =

@@ -1,6 +1,7 @@
 //! Decides which node executes requests: this node, another node, or none yet.
 //!
-//! A node that Raft elects doesn't accept requests at once, but only when it has started its term (`leader/term_start.rs`).
+//! A node that Raft elects doesn't accept requests at once, but only when it has started its term
+//! (`leader/term_start.rs`).
 
 use std::{sync::Arc, time::Duration};
 
@@ -18,15 +19,16 @@ use crate::node::{
     shared::Shared,
 };
 
-/// How long one try to catch up with the leader may take, and the pause after it.
+/// How long one attempt to catch up with the leader may take, and the pause after it.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(50);
 
-/// A new leader is usually elected within half a second. If there is none for this long, somebody should know.
+/// A new leader is usually elected within half a second. If there is no leader for this long, the
+/// node logs a warning.
 const MISSING_MAX: Duration = Duration::from_secs(2);
 
 /// The time between two log messages about a missing leader.
-const REMINDER: Duration = Duration::from_mins(1);
+const REMINDER_INTERVAL: Duration = Duration::from_mins(1);
 
 /// The leader, as far as this node knows. Changes only with the leader, not with every entry.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -39,8 +41,8 @@ pub(crate) struct LeaderView {
     pub(crate) leader: Option<Peer>,
     /// Whether this node leads and may stamp entries.
     pub(crate) is_term_started: bool,
-    /// Whether this node isn't a voter and has had no contact with a leader for [`MISSING_MAX`]: it was removed from the
-    /// cluster.
+    /// Whether this node isn't a voter and has had no contact with a leader for [`MISSING_MAX`]: it
+    /// was removed from the cluster.
     pub(crate) is_outside: bool,
 }
 
@@ -64,15 +66,16 @@ pub(crate) enum Route {
 }
 
 impl LeaderView {
-    /// The view after a new status of Raft. A leader stays the leader for its whole term: while no quorum acknowledges
-    /// it for a moment, it isn't named as the leader, but it continues its term when it is named again.
+    /// The view after a new status of Raft. A leader stays the leader for its whole term: while no
+    /// quorum acknowledges it for a moment, the status names no leader, but the term continues when
+    /// the quorum is back.
     fn followed_by(&self, status: &raft::Status) -> Self {
-        let leads_on = self.leads(status.term) && status.role == Role::Leader;
+        let still_leads = self.leads(status.term) && status.role == Role::Leader;
         Self {
             term: status.term,
             role: status.role,
             leader: status.leader.clone(),
-            is_term_started: self.is_term_started && leads_on,
+            is_term_started: self.is_term_started && still_leads,
             is_outside: self.is_outside && status.role == Role::Learner && status.leader.is_none(),
         }
     }
@@ -82,7 +85,7 @@ impl LeaderView {
         self.term == term && self.role == Role::Leader
     }
 
-    fn is_same_rule(&self, status: &raft::Status) -> bool {
+    fn matches_status(&self, status: &raft::Status) -> bool {
         self.term == status.term && self.role == status.role && self.leader == status.leader
     }
 
@@ -109,7 +112,8 @@ pub(crate) struct Routing {
 impl Routing {
     pub(crate) fn new(shared: &Shared) -> Self {
         let Shared { replica, peers, lifecycle, .. } = shared.clone();
-        let (view, has_caught_up) = (watch::Sender::default(), watch::Sender::new(false));
+        let view = watch::Sender::default();
+        let has_caught_up = watch::Sender::new(false);
         Self { replica, peers, lifecycle, view, has_caught_up }
     }
 
@@ -118,12 +122,14 @@ impl Routing {
         self.view.borrow().route()
     }
 
-    /// Whether this node leads. A node that is about to stop serves its peers until it has handed over.
+    /// Whether this node leads. A node that is about to stop serves its peers until it has handed
+    /// over.
     pub(crate) fn leads(&self) -> bool {
         matches!(self.route(), Route::Here { .. })
     }
 
-    /// Waits for a destination; `None` at the deadline, or if this node has stopped or isn't in the cluster any more.
+    /// Waits for a destination; `None` at the deadline, or if this node has stopped or isn't in the
+    /// cluster any more.
     pub(crate) async fn route_by(&self, deadline: Instant) -> Option<Route> {
         // Nearly all requests have a destination at once, and need no timer.
         let route = self.route();
@@ -140,7 +146,8 @@ impl Routing {
             biased;
             () = self.lifecycle.reached(Phase::Stopped) => None,
             found = timeout_at(deadline, view.wait_for(is_decided)) => {
-                found.ok()?.ok().map(|view| view.route()).filter(|route| *route != Route::Nowhere)
+                let route = found.ok()?.ok()?.route();
+                if route == Route::Nowhere { None } else { Some(route) }
             }
         }
     }
@@ -166,12 +173,13 @@ impl Routing {
         view.role == Role::Fresh || view.is_outside
     }
 
-    /// Whether this replica has applied everything that the leader had committed when this node first heard from it.
+    /// Whether this replica has applied everything that the leader had committed when this node
+    /// first heard from it.
     pub(crate) fn has_caught_up(&self) -> bool {
         *self.has_caught_up.borrow()
     }
 
-    /// Asks the leader, as long as it is the leader.
+    /// Sends a request to the leader. Stops waiting for the response if the leader changes.
     pub(crate) async fn request_from_leader(
         &self,
         route: &Route,
@@ -184,7 +192,8 @@ impl Routing {
             response = self.peers.send_request(leader, request.encode(), timeout) => response,
             () = self.rerouted(route) => Err(NoResponse::Lost),
         };
-        response.map_err(|missing| match missing {
+
+        response.map_err(|error| match error {
             NoResponse::Unreachable => AttemptError::NotProposed,
             NoResponse::Lost => AttemptError::Unknown,
             NoResponse::Unreadable(reason) => {
@@ -195,32 +204,38 @@ impl Routing {
     }
 
     /// Follows Raft's status until the replica stops. No other task changes the [`LeaderView`].
-    pub(crate) async fn follow(self: Arc<Self>, seen: Arc<LeaderChangeTracker>) {
+    pub(crate) async fn follow(self: Arc<Self>, leader_changes: Arc<LeaderChangeTracker>) {
         let mut statuses = self.replica.status();
         let mut warn_at = None;
         loop {
-            // Copies the status: if this task held it while waiting for something else, it could wait for itself.
+            // Copies the status: if this task held it while waiting for something else, it could
+            // deadlock.
             let status = statuses.borrow_and_update().clone();
-            seen.record(&status);
+            leader_changes.record(&status);
+
             let is_new = self.view.send_if_modified(|view| {
-                let is_new = !view.is_same_rule(&status);
+                let is_new = !view.matches_status(&status);
                 if is_new {
                     *view = view.followed_by(&status);
                 }
                 is_new
             });
             if is_new {
-                self.enter();
+                self.on_new_view();
                 let is_missing = status.leader.is_none() && status.role != Role::Fresh;
-                warn_at =
-                    is_missing.then(|| warn_at.unwrap_or_else(|| Instant::now() + MISSING_MAX));
+                if !is_missing {
+                    warn_at = None;
+                } else if warn_at.is_none() {
+                    warn_at = Some(Instant::now() + MISSING_MAX);
+                }
             }
+
             tokio::select! {
                 biased;
                 () = self.lifecycle.reached(Phase::Stopped) => return,
                 () = sleep_until(warn_at.unwrap_or_else(Instant::now)), if warn_at.is_some() => {
-                    self.miss_leader();
-                    warn_at = Some(Instant::now() + REMINDER);
+                    self.report_missing_leader();
+                    warn_at = Some(Instant::now() + REMINDER_INTERVAL);
                 }
                 changed = statuses.changed() => if changed.is_err() { return },
             }
@@ -228,7 +243,7 @@ impl Routing {
     }
 
     /// Reports that there has been no leader for [`MISSING_MAX`].
-    fn miss_leader(&self) {
+    fn report_missing_leader(&self) {
         self.view.send_modify(|view| view.is_outside = view.role == Role::Learner);
         let view = self.view.borrow().clone();
         if view.is_outside {
@@ -241,7 +256,7 @@ impl Routing {
     }
 
     /// Logs the new view. A follower then catches up with the leader.
-    fn enter(self: &Arc<Self>) {
+    fn on_new_view(self: &Arc<Self>) {
         let view = self.view.borrow().clone();
         tracing::info!(
             term = view.term,
@@ -254,8 +269,8 @@ impl Routing {
         }
     }
 
-    /// Sends requests to this node from now on, if it still leads in this term. It must have applied all entries of
-    /// earlier terms.
+    /// Sends requests to this node from now on, if it still leads in this term. It must have
+    /// applied all entries of earlier terms.
     pub(crate) fn open(&self, term: u64) {
         self.view.send_if_modified(|view| {
             let still_leads = view.leads(term);
@@ -265,7 +280,8 @@ impl Routing {
         self.has_caught_up.send_replace(true);
     }
 
-    /// Applies everything that the leader knew as committed, once. Until then a restarted replica isn't ready.
+    /// Applies everything that the leader knew as committed, once. Until then a restarted replica
+    /// isn't ready.
     async fn catch_up(self: Arc<Self>, route: Route) {
         while !self.has_caught_up() && self.route() == route {
             let response =

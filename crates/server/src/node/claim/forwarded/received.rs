@@ -76,7 +76,7 @@ impl ReceivedClaims {
         if !self.at_leader.leads() {
             return Err(AttemptError::NotProposed);
         }
-        let ForwardedClaim { claim, wait_ms, remaining_ms, ticket, may_come_again } = forwarded;
+        let ForwardedClaim { claim, wait_ms, remaining_ms, ticket, client_may_retry } = forwarded;
         let requested = Arc::new(RankedClaim { with: ClaimWithCapacity { claim, capacity }, rank });
         let claim = &requested.with.claim;
         let commands = EncodedCommands::one(&requested.command());
@@ -99,7 +99,7 @@ impl ReceivedClaims {
             reply,
             begins_to_wait: Some(begins_to_wait),
             has_waited: false,
-            may_come_again,
+            client_may_retry,
             is_superseded: Arc::clone(&received.cancel.is_superseded),
         };
         tokio::spawn(Arc::clone(&self.at_leader).run(claimant));

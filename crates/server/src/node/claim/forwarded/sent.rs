@@ -72,7 +72,7 @@ impl SentClaims {
             wait_ms: whole_ms(wait_until.saturating_duration_since(now)),
             remaining_ms: whole_ms(remaining),
             ticket: settled.ticket,
-            may_come_again: claimant.may_come_again,
+            client_may_retry: claimant.client_may_retry,
         };
         let forwarded =
             ForwardedClaimWithCapacity { forwarded, capacity: capacity.clone(), rank: *rank };

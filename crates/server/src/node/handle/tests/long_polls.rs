@@ -289,7 +289,7 @@ async fn only_an_entry_tells_a_repeated_claim_of_nothing() {
         reply,
         begins_to_wait: None,
         has_waited: false,
-        may_come_again: true,
+        client_may_retry: true,
         is_superseded: Arc::default(),
     };
     let mut retry = RetryState::default();

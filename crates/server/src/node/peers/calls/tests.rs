@@ -303,7 +303,7 @@ fn requests_keep_the_bytes_of_their_format() {
         wait_ms: 1,
         remaining_ms: 2,
         ticket: 3,
-        may_come_again: false,
+        client_may_retry: false,
     };
     let with = ForwardedClaimWithCapacity {
         forwarded: claiming.clone(),
