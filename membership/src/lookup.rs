@@ -112,7 +112,7 @@ mod tests {
     /// A resolver that takes as many ms as the host's name says, and fails for names that aren't numbers.
     #[derive(Debug, Default)]
     struct SlowResolver {
-        asked: Mutex<Vec<String>>,
+        lookups: Mutex<Vec<String>>,
     }
 
     impl DatagramNet for SlowResolver {
@@ -121,7 +121,7 @@ mod tests {
         }
 
         fn resolve(&self, host_and_port: String) -> ResolveFuture {
-            self.asked.lock().unwrap().push(host_and_port.clone());
+            self.lookups.lock().unwrap().push(host_and_port.clone());
             Box::pin(async move {
                 let (host, port) = host_and_port.split_once(':').unwrap();
                 let took_ms = host.parse().map_err(|_| io::ErrorKind::NotFound)?;
@@ -150,14 +150,14 @@ mod tests {
         }
         let addresses = timeout(Duration::from_millis(20), lookup.next(true)).await.unwrap();
         assert_eq!(ports(&addresses), [1]);
-        assert_eq!(net.asked.lock().unwrap().len(), 1);
+        assert_eq!(net.lookups.lock().unwrap().len(), 1);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_look_up_that_takes_several_rounds_runs_once_and_succeeds() {
         let (mut lookup, net) = lookup(&["9000:1"]);
         assert_eq!(ports(&lookup.next(true).await), [1]);
-        assert_eq!(net.asked.lock().unwrap().len(), 1);
+        assert_eq!(net.lookups.lock().unwrap().len(), 1);
     }
 
     #[tokio::test(start_paused = true)]
@@ -188,6 +188,6 @@ mod tests {
         assert!(start.elapsed() < ALONE_EVERY);
         lookup.add((0..100).map(|port| format!("1:{port}")).collect());
         assert_eq!(lookup.seeds.len(), SEEDS_MAX);
-        assert!(net.asked.lock().unwrap().len() <= 6);
+        assert!(net.lookups.lock().unwrap().len() <= 6);
     }
 }

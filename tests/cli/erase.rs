@@ -1,7 +1,7 @@
 //! Finding archived jobs, `queue discard` and `queue compact`.
 
 use crate::{
-    flow_control::{answer, claim, run, with_server, words},
+    flow_control::{claim, json_response, run, with_server, words},
     harness::{Server, TIMEOUT, User, two_ports, until},
     history::fill_archive,
 };
@@ -136,7 +136,7 @@ fn compact_has_a_line_for_each_server_and_fails_if_one_fails() {
     let output = user.queue(&["compact"]);
     assert_eq!(output.stderr, "");
     assert_eq!(output.with_code(0), compacted);
-    assert_eq!(answer(&user, "compact")["remaining"], serde_json::json!([]));
+    assert_eq!(json_response(&user, "compact")["remaining"], serde_json::json!([]));
 
     let stopped = format!("http://127.0.0.1:{}", two_ports());
     let output = user.queue(&["compact", "--addr", &format!("{stopped},{}", server.address)]);

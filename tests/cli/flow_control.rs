@@ -21,7 +21,7 @@ pub(crate) fn run(user: &User, command: &str) -> String {
 }
 
 #[track_caller]
-pub(crate) fn answer(user: &User, command: &str) -> Value {
+pub(crate) fn json_response(user: &User, command: &str) -> Value {
     serde_json::from_str(&run(user, &format!("{command} -o json"))).unwrap()
 }
 
@@ -58,14 +58,14 @@ fn each_mode_merges_as_the_manual_says(user: &User) {
     let table = add("--id c --on-duplicate follow -o table");
     assert!(table.contains("merged into this job"), "{table}");
     user.queue(&["get", "b"]).stderr(3);
-    let job = answer(user, "get a");
+    let job = json_response(user, "get a");
     assert_eq!((&job["payload"], &job["tags"]), (&json!({}), &json!({"unique": "album/7"})));
 
     claim(user, "modes");
     assert_eq!(add("--id d --on-duplicate skip"), "a");
     assert_eq!(add("--id e --on-duplicate follow"), "e");
     assert_eq!(add("--id f --on-duplicate replace --payload 6 --delay 1h"), "e");
-    let job = answer(user, "get e");
+    let job = json_response(user, "get e");
     assert_eq!((&job["payload"], &job["state"]), (&json!(6), &json!("scheduled")));
     assert_eq!(run(user, "list --tag unique=album/7"), "a\ne");
 }
@@ -92,16 +92,16 @@ fn files_have_unique_jobs(user: &User) {
         again.contains("3 jobs (1 of them already existed, 2 merged into other jobs)"),
         "{again}"
     );
-    assert_eq!(answer(user, "get j-1")["payload"], 3);
+    assert_eq!(json_response(user, "get j-1")["payload"], 3);
 
     user.write("fields.csv", "queue,unique,payload\nrows,7,\nrows,7,2\nrows,,3\n");
-    let summary = answer(user, "add --file fields.csv --import-id f");
+    let summary = json_response(user, "add --file fields.csv --import-id f");
     assert_eq!([&summary["count"], &summary["duplicates"], &summary["merged"]], [3, 1, 1]);
     assert_eq!(run(user, "list --queue rows"), "f-2\nf-4");
 
     user.write("data.csv", "queue,unique\ndata,k\ndata,k\n");
     assert_eq!(run(user, "add --file data.csv --import-id d"), "d-2\nd-3");
-    assert_eq!(answer(user, "get d-3")["payload"], json!({"unique": "k"}));
+    assert_eq!(json_response(user, "get d-3")["payload"], json!({"unique": "k"}));
 }
 
 #[test]
@@ -136,7 +136,11 @@ fn a_rate_with_a_period_counts_the_costs_of_jobs() {
     run(&user, "schedule set hourly llm --cron @yearly --cost 8");
     let scheduled = run(&user, "schedule run hourly");
     for (id, cost) in [("a", "6"), ("f-1", "5"), ("f-2", "7"), (scheduled.as_str(), "8")] {
-        assert_eq!(answer(&user, &format!("get {id}"))["tags"]["quorate.cost"], cost, "{id}");
+        assert_eq!(
+            json_response(&user, &format!("get {id}"))["tags"]["quorate.cost"],
+            cost,
+            "{id}"
+        );
     }
     assert!(claim(&user, "llm").starts_with("a "));
     user.queue(&words("claim llm --worker w")).with_code(8);
@@ -144,7 +148,7 @@ fn a_rate_with_a_period_counts_the_costs_of_jobs() {
     run(&user, "set-queue llm --rate 50");
     assert!(run(&user, "queues -o table").contains("50/s"));
     run(&user, "set-queue llm --rate 10/1h");
-    let cleared = answer(&user, "set-queue llm --rate none");
+    let cleared = json_response(&user, "set-queue llm --rate none");
     assert_eq!((&cleared["rate"], &cleared["rate_period_ms"]), (&Value::Null, &Value::Null));
 }
 
@@ -200,7 +204,7 @@ fn limits_are_set_shown_and_removed(user: &User) {
     run(user, "resume limits --share alice");
     claim(user, "limits");
 
-    let set = answer(user, "set-queue limits --share-rate 5");
+    let set = json_response(user, "set-queue limits --share-rate 5");
     assert_eq!((&set["share_rate"], &set["share_rate_period_ms"]), (&json!(5), &Value::Null));
     run(user, "set-queue limits --share-rate 2/1h");
     run(user, "set-queue limits --share-max-leased none --share-rate none");
@@ -232,7 +236,7 @@ fn the_jobs_of_a_share_are_listed_counted_cancelled_and_retried() {
     assert_eq!(run(&user, "shares mail"), "ann@example.org");
     assert!(run(&user, "shares mail -o table").contains("paused for"));
     assert!(run(&user, "get a -o table").contains(": busy"));
-    assert_eq!(answer(&user, "list --share bob")["items"][0]["work_id"], "b");
+    assert_eq!(json_response(&user, "list --share bob")["items"][0]["work_id"], "b");
     for verb in ["count", "cancel", "retry --state cancelled"] {
         assert_eq!(run(&user, &format!("{verb} --queue mail --share ann@example.org")), "1");
     }

@@ -275,7 +275,7 @@ fn a_worker_neither_hears_nor_ends_its_namesake() {
     let mut waiting = wait("listens");
     b.post("/work/cancel", &json!({"work_id": "b-2"}));
     b.post("/workers/w/drain", &json!({}));
-    let news = waiting.answer();
+    let news = waiting.json_response();
     assert_eq!((&news["lost"], &news["drain"]), (&json!([]), &json!(true)), "{news}");
     b.post("/workers/w/resume", &json!({}));
 

@@ -16,7 +16,7 @@ use crate::{
 const SECOND: u8 = 0x7a;
 
 /// The text of a server's trouble with this code, if it has one.
-fn trouble(closed: &ClosedCluster, server: usize, code: &str) -> Option<String> {
+fn problem(closed: &ClosedCluster, server: usize, code: &str) -> Option<String> {
     let status = closed.queue(server, None, &["status", "-o", "json"]);
     let status: Value = serde_json::from_str(&status).unwrap();
     let found =
@@ -33,7 +33,7 @@ fn a_client_gets_the_new_pin_itself_and_status_says_who_has_not() {
         (0..3).for_each(|server| drop(closed.queue(server, Some(with), &["reload"])));
     };
     let old = closed.token("mailer", &["--scope", "add"]);
-    let changing = |server| trouble(&closed, server, "key_changing");
+    let changing = |server| problem(&closed, server, "key_changing");
     assert_eq!(changing(0), None);
     reload(&[FIRST, SECOND], key(FIRST).operator_token());
     assert_eq!(closed.queue(0, Some(&old), &["token", "repin"]), old, "the first key is the same");
@@ -63,7 +63,7 @@ fn a_changed_key_file_is_loaded_or_reported() {
     cluster.voters[0].is_founder = true;
     let closed = ClosedCluster::new(cluster);
     let loads = || closed.cluster.log(0).matches("loaded the changed cluster key file").count();
-    let problem = || trouble(&closed, 0, "settings_unusable");
+    let problem = || problem(&closed, 0, "settings_unusable");
 
     closed.write_keys(&[SECOND, FIRST]);
     let reported = closed.cluster.eventually("the skipped step is reported", problem);
@@ -281,7 +281,7 @@ fn a_certificate_from_elsewhere_is_served_for_its_names_and_renewed() {
         shaken.map(|_| call(stream, "GET /", "").0).map_err(|error| error.to_string())
     };
     let in_browser = || dial(browser.clone(), "queue.test");
-    let expiring = || trouble(&closed, 0, "certificate_expiring");
+    let expiring = || problem(&closed, 0, "certificate_expiring");
     assert!(expiring().unwrap().contains("has expired"));
     fs::write(&chain, &renewed.0).unwrap();
     let is_kept = || closed.cluster.log(0).contains("keeps its last certificate").then_some(());
@@ -313,7 +313,7 @@ fn a_copy_stays_apart_and_another_key_is_named() {
     closed.write_keys(&[FIRST, 1]);
     let reloaded = closed.queue(0, None, &["reload", "--addr", &all, "-o", "table"]);
     assert!(closed.cluster.voters.iter().all(|voter| reloaded.contains(&voter.http)), "{reloaded}");
-    assert!((0..3).all(|server| trouble(&closed, server, "key_changing").is_some()));
+    assert!((0..3).all(|server| problem(&closed, server, "key_changing").is_some()));
 
     // A backup is tried out with the settings of n1, at other addresses. The copy also adds a server, which is told to join both.
     closed.queue(0, None, &["backup", &backup]);

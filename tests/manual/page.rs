@@ -28,7 +28,7 @@ const INSTALL: &str = "packaging/test/install.sh";
 #[derive(Debug, Clone)]
 pub(crate) struct Block {
     /// The file and the line.
-    pub(crate) place: String,
+    pub(crate) location: String,
     pub(crate) text: String,
     /// The page's reason why it can't run.
     mark: Option<String>,
@@ -37,13 +37,13 @@ pub(crate) struct Block {
 impl Block {
     /// Commands that come from another file than a page.
     pub(crate) fn new(location: &str, text: String) -> Self {
-        Self { place: location.to_owned(), text, mark: None }
+        Self { location: location.to_owned(), text, mark: None }
     }
 
     /// The block with a value that the page leaves to its reader.
     #[track_caller]
     pub(crate) fn with(&self, example: &str, value: &str) -> Self {
-        assert!(self.text.contains(example), "{} has no {example}", self.place);
+        assert!(self.text.contains(example), "{} has no {example}", self.location);
         Self { text: self.text.replace(example, value), ..self.clone() }
     }
 
@@ -81,7 +81,7 @@ impl Page {
                 let mark = before.trim().strip_prefix("<!-- not run: ");
                 let mark = mark.and_then(|mark| mark.strip_suffix(" -->")).map(str::to_owned);
                 blocks.push(Block {
-                    place: format!("{path}:{number}"),
+                    location: format!("{path}:{number}"),
                     text: text.collect(),
                     mark,
                 });
@@ -133,7 +133,7 @@ impl Page {
         let as_root: Vec<usize> = as_root.map(|words| self.find(words)).collect();
         let taken = self.taken.lock().unwrap();
         let (mut run, mut others, mut faults) = (0, String::new(), String::new());
-        for (index, Block { place: location, text, mark }) in self.blocks.iter().enumerate() {
+        for (index, Block { location, text, mark }) in self.blocks.iter().enumerate() {
             _ = match (mark, taken.get(&index), as_root.contains(&index)) {
                 (Some(reason), None, false) => writeln!(others, "  {location} is marked: {reason}"),
                 (Some(_), ..) => writeln!(faults, "{location} runs: remove its mark"),

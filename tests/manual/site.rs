@@ -213,7 +213,7 @@ impl Machine<'_> {
     pub(crate) fn text_of(&self, block: &Block) -> String {
         let (text, folder) = (self.localize(&block.text), self.site.folder.path());
         let foreign = foreign::first_in(&text, &self.site.network, folder.to_str().unwrap());
-        assert_eq!(foreign, None, "{} has a host or path outside the test", block.place);
+        assert_eq!(foreign, None, "{} has a host or path outside the test", block.location);
         text
     }
 
@@ -221,7 +221,7 @@ impl Machine<'_> {
     #[track_caller]
     pub(crate) fn run(&self, block: &Block) -> String {
         let output = self.try_block(block);
-        assert_eq!(output.code, Some(0), "{}:\n{}{output:?}", block.place, block.text);
+        assert_eq!(output.code, Some(0), "{}:\n{}{output:?}", block.location, block.text);
         output.with_code(0)
     }
 

@@ -141,13 +141,13 @@ pub(super) struct Batcher<R: Batchable> {
 }
 
 struct BatcherState<R: Batchable> {
-    asked: VecDeque<(R, ReplySender<R>)>,
+    requests: VecDeque<(R, ReplySender<R>)>,
     in_flight: usize,
 }
 
 impl<R: Batchable> Default for Batcher<R> {
     fn default() -> Self {
-        Self { waiting: Mutex::new(BatcherState { asked: VecDeque::new(), in_flight: 0 }) }
+        Self { waiting: Mutex::new(BatcherState { requests: VecDeque::new(), in_flight: 0 }) }
     }
 }
 
@@ -176,7 +176,7 @@ impl<R: Batchable> Batcher<R> {
     /// Adds a request. Returns whether the caller must start another task that sends batches.
     fn push(&self, request: R, reply: ReplySender<R>) -> bool {
         let mut waiting = self.waiting.lock().expect("no holder of this lock panics");
-        waiting.asked.push_back((request, reply));
+        waiting.requests.push_back((request, reply));
         let has_slot = waiting.in_flight < IN_FLIGHT;
         waiting.in_flight += usize::from(has_slot);
         has_slot
@@ -191,8 +191,8 @@ impl<R: Batchable> Batcher<R> {
             (*position == 0 || bytes <= BATCH_BYTES) && (is_alone || !request.needs_earlier())
         };
         let mut count =
-            waiting.asked.iter().take(BATCH_ITEMS_MAX).enumerate().take_while(fits).count();
-        let requests = waiting.asked.iter().take(count).map(|(request, _)| request);
+            waiting.requests.iter().take(BATCH_ITEMS_MAX).enumerate().take_while(fits).count();
+        let requests = waiting.requests.iter().take(count).map(|(request, _)| request);
         if bytes > PIECE_BYTES && requests.clone().all(R::is_unrelated_add) {
             let starts = requests
                 .scan(0, |sum, request| Some(std::mem::replace(sum, *sum + request.bytes())));
@@ -202,7 +202,7 @@ impl<R: Batchable> Batcher<R> {
             waiting.in_flight -= 1;
             return None;
         }
-        Some(waiting.asked.drain(..count).unzip())
+        Some(waiting.requests.drain(..count).unzip())
     }
 }
 

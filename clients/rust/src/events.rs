@@ -41,7 +41,7 @@ pub struct Events {
     /// The first address is that of the current server, or of the next server to try.
     options: Options,
     trust: Trust,
-    wanted: EventsRequest,
+    request: EventsRequest,
     open: Option<OpenStream>,
     /// The time since which no server is connected.
     lost_at: Instant,
@@ -108,7 +108,7 @@ impl Client {
         Events {
             options,
             trust,
-            wanted: request,
+            request: request,
             open: None,
             lost_at: Instant::now(),
             listened_at: None,
@@ -128,10 +128,10 @@ impl Events {
             match open.block().await {
                 Ok(SseBlock { id, data }) => {
                     if id.is_some() {
-                        self.wanted.after = id;
+                        self.request.after = id;
                     }
                     if let Some(json) = data {
-                        return open.told(json);
+                        return open.parse_item(json);
                     }
                 }
                 Err(StreamError::Gone(reason)) => return Ok(self.lose(reason)),
@@ -145,11 +145,11 @@ impl Events {
 
     /// The id of the last event, to continue after it.
     pub fn last_id(&self) -> Option<&str> {
-        self.wanted.after.as_deref()
+        self.request.after.as_deref()
     }
 
     async fn listen(&mut self) -> Result<StreamItem, ClientError> {
-        let path = self.wanted.path();
+        let path = self.request.path();
         let timeout = match self.listened_at {
             None => self.options.patience,
             Some(listened_at) => {
@@ -212,7 +212,7 @@ enum StreamError {
 }
 
 impl OpenStream {
-    fn told(&self, json: String) -> Result<StreamItem, ClientError> {
+    fn parse_item(&self, json: String) -> Result<StreamItem, ClientError> {
         match serde_json::from_str(&json) {
             Ok(event) => Ok(StreamItem::Event { event: Box::new(event), json }),
             Err(error) => {

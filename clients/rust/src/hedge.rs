@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[expect(clippy::unnecessary_wraps, reason = "some places have nobody to ask")]
-    fn answers<'a>(server_index: usize) -> Option<AttemptFuture<'a, usize>> {
+    fn responds<'a>(server_index: usize) -> Option<AttemptFuture<'a, usize>> {
         Some(Box::pin(ready(server_index * 10)))
     }
 
@@ -105,13 +105,13 @@ mod tests {
         let hedge_signal = Notify::new();
         let mut race = HedgedRequest::new(vec![2, 0], &hedge_signal);
         for server_index in [2, 0] {
-            let ended = race.next(answers).await.unwrap();
+            let ended = race.next(responds).await.unwrap();
             assert_eq!(
                 (ended.server_index, ended.outcome, ended.late),
                 (server_index, server_index * 10, vec![])
             );
         }
-        assert!(race.next(answers).await.is_none());
+        assert!(race.next(responds).await.is_none());
     }
 
     // Situation: the first server is silent for too long. Claim: the next server is asked, too, its response
@@ -125,7 +125,7 @@ mod tests {
                 hedge_signal.notify_one();
                 Some(Box::pin(pending()) as AttemptFuture<'_, usize>)
             }
-            _ => answers(server_index),
+            _ => responds(server_index),
         };
         let ended = race.next(silent_or_not).await.unwrap();
         assert_eq!((ended.outcome, ended.late), (10, vec![0]));

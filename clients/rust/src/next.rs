@@ -89,7 +89,7 @@ mod tests {
         assert!(matches!(next, Some(Work::Granted(work)) if work.token == Token(8)));
         let (_, next) = client.complete_and_claim(&completion(), claim()).await.unwrap();
         assert!(next.is_none());
-        let requests = server.asked();
+        let requests = server.received();
         let claims: Vec<_> = requests.iter().map(|(_, body)| &body["next"]).collect();
         assert_eq!((claims.len(), claims[0]), (3, claims[1]));
         assert_ne!(claims[1]["request_id"], claims[2]["request_id"]);

@@ -99,7 +99,7 @@ impl Client {
     /// response's `next` as `after` of another call. A call without `request_id` gets a new id.
     pub async fn bulk(&self, mut bulk: BulkRequest) -> Result<Answer<BulkResponse>, ClientError> {
         bulk.request_id.get_or_insert_with(fresh_request_id);
-        self.send_bulk(bulk.deed, json(&bulk)).await
+        self.send_bulk(bulk.verb, json(&bulk)).await
     }
 
     /// Like [`Client::bulk`], for the jobs with the given ids that also match the filter.
@@ -108,7 +108,7 @@ impl Client {
         mut bulk: BulkSelection,
     ) -> Result<Answer<BulkResponse>, ClientError> {
         bulk.request.request_id.get_or_insert_with(fresh_request_id);
-        self.send_bulk(bulk.request.deed, json(&bulk)).await
+        self.send_bulk(bulk.request.verb, json(&bulk)).await
     }
 
     /// Retries one or many finished jobs, or only names them in a dry run. A call without `request_id` gets a new id.

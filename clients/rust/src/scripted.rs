@@ -42,7 +42,7 @@ pub(super) fn refuse(code: Code) -> Reply {
 #[derive(Clone)]
 pub(super) struct Server {
     pub(super) address: Uri,
-    asked: Arc<Mutex<Vec<(String, Value)>>>,
+    received: Arc<Mutex<Vec<(String, Value)>>>,
     is_misused: Arc<AtomicBool>,
     names: Arc<Mutex<Option<[&'static str; 3]>>>,
     write_reply: Arc<Mutex<Option<Reply>>>,
@@ -69,7 +69,7 @@ impl Server {
         let address = format!("http://{}", listener.local_addr().unwrap()).parse().unwrap();
         let server = Self {
             address,
-            asked: Arc::default(),
+            received: Arc::default(),
             is_misused: Arc::default(),
             names: Arc::default(),
             write_reply: Arc::default(),
@@ -96,7 +96,7 @@ impl Server {
                 _ => script.clone(),
             };
             let names = *self.names.lock().unwrap();
-            reply(request, self.asked.clone(), script, names)
+            reply(request, self.received.clone(), script, names)
         });
         let builder = http1::Builder::new();
         let Some(tls) = tls else {
@@ -126,13 +126,13 @@ impl Server {
         self.is_misused.load(Ordering::Relaxed)
     }
 
-    pub(super) fn asked(&self) -> Vec<(String, Value)> {
-        self.asked.lock().unwrap().clone()
+    pub(super) fn received(&self) -> Vec<(String, Value)> {
+        self.received.lock().unwrap().clone()
     }
 
     /// The requests without the probes, which a client sends after any stall.
     pub(super) fn calls(&self) -> Vec<(String, Value)> {
-        self.asked().into_iter().filter(|(path, _)| path != "/ready").collect()
+        self.received().into_iter().filter(|(path, _)| path != "/ready").collect()
     }
 }
 

@@ -63,9 +63,9 @@ enum Sharing {
 
 /// A purge of jobs of every sort: ready, leased, delayed, grouped, and some that others wait for.
 fn purge(jobs: u64, sharing: Sharing) -> bool {
-    let mut bench = Bench::new();
+    let mut fixture = Fixture::new();
     let leased = jobs / 100;
-    bench.add_all(jobs, |number, job| match number % 10 {
+    fixture.add_all(jobs, |number, job| match number % 10 {
         8 => NewJob { delay: Delay::For(3_600_000), ..job },
         9 => {
             let group = GroupName::parse(&format!("g{}", number / 1000)).expect("a name");
@@ -73,10 +73,10 @@ fn purge(jobs: u64, sharing: Sharing) -> bool {
         }
         _ => job,
     });
-    bench.lease(leased, 3_600_000);
-    assert_eq!(count(&bench.state.totals(), JobState::Claimed), leased);
-    let purge = bench.operation(Action::PurgeQueue(queue("default")));
-    let applies = bench.work_off(purge, sharing, |totals, _| {
+    fixture.lease(leased, 3_600_000);
+    assert_eq!(count(&fixture.state.totals(), JobState::Claimed), leased);
+    let purge = fixture.operation(Action::PurgeQueue(queue("default")));
+    let applies = fixture.work_off(purge, sharing, |totals, _| {
         assert_eq!(totals.by_status.len(), 1, "all are purged at once: {:?}", totals.by_status);
         assert_eq!(count(totals, JobState::Cancelled), jobs);
         assert_eq!(totals.queues[&queue("default")].unfinished, 0);
@@ -86,20 +86,20 @@ fn purge(jobs: u64, sharing: Sharing) -> bool {
 
 /// A purge of jobs of which each has its own share.
 fn purge_of_shares(jobs: u64, sharing: Sharing) -> bool {
-    let mut bench = Bench::new();
-    bench.apply(vec![Command::SwitchVersion(Version(state::VERSION))]);
+    let mut fixture = Fixture::new();
+    fixture.apply(vec![Command::SwitchVersion(Version(state::VERSION))]);
     for number in 0..jobs {
         let share = format!("user-{number}").parse().ok();
         let conditions = vec![Conditions { share, ..Conditions::default() }];
         let add = AddWithConditions {
-            jobs: vec![bench.load.job()],
+            jobs: vec![fixture.load.job()],
             conditions,
             private_queues: BTreeSet::new(),
         };
-        bench.apply(vec![Command::AddWithConditions(add)]);
+        fixture.apply(vec![Command::AddWithConditions(add)]);
     }
-    let purge = bench.operation(Action::PurgeQueue(queue("default")));
-    let applies = bench.work_off(purge, sharing, |totals, _| {
+    let purge = fixture.operation(Action::PurgeQueue(queue("default")));
+    let applies = fixture.work_off(purge, sharing, |totals, _| {
         assert_eq!(count(totals, JobState::Cancelled), jobs);
     });
     applies.report("purge, a share for each job", jobs, sharing)
@@ -107,15 +107,15 @@ fn purge_of_shares(jobs: u64, sharing: Sharing) -> bool {
 
 /// A purge of what was added while an earlier purge was being cleared.
 fn second_purge(jobs: u64, sharing: Sharing) -> bool {
-    let mut bench = Bench::new();
-    bench.add_all(jobs, |_, job| job);
-    let purge = bench.operation(Action::PurgeQueue(queue("default")));
-    bench.apply(vec![purge]);
+    let mut fixture = Fixture::new();
+    fixture.add_all(jobs, |_, job| job);
+    let purge = fixture.operation(Action::PurgeQueue(queue("default")));
+    fixture.apply(vec![purge]);
     // In entries of 1,000 jobs each: a part of the first purge is cleared meanwhile.
     let more = jobs / 3;
-    bench.add_all(more, |_, job| job);
-    let purge = bench.operation(Action::PurgeQueue(queue("default")));
-    let applies = bench.work_off(purge, sharing, |totals, _| {
+    fixture.add_all(more, |_, job| job);
+    let purge = fixture.operation(Action::PurgeQueue(queue("default")));
+    let applies = fixture.work_off(purge, sharing, |totals, _| {
         assert_eq!(count(totals, JobState::Cancelled), jobs + more);
         assert_eq!(totals.total, jobs + more);
     });
@@ -124,14 +124,14 @@ fn second_purge(jobs: u64, sharing: Sharing) -> bool {
 
 /// The purged jobs leave for their tombstones, all in one instant.
 fn burial(jobs: u64, sharing: Sharing) -> bool {
-    let mut bench = Bench::new();
-    bench.add_all(jobs, |_, job| job);
-    let purge = bench.operation(Action::PurgeQueue(queue("default")));
-    bench.apply(vec![purge]);
-    bench.settle();
-    bench.load.clock += Limits::default().retention_ms;
+    let mut fixture = Fixture::new();
+    fixture.add_all(jobs, |_, job| job);
+    let purge = fixture.operation(Action::PurgeQueue(queue("default")));
+    fixture.apply(vec![purge]);
+    fixture.settle();
+    fixture.load.clock += Limits::default().retention_ms;
     let tick = Vec::new();
-    let applies = bench.work_off_all(tick, sharing, |totals, entries| {
+    let applies = fixture.work_off_all(tick, sharing, |totals, entries| {
         let left = jobs.saturating_sub(entries * steps_max());
         assert_eq!((totals.total, totals.tombstones), (left, jobs - left));
     });
@@ -140,14 +140,14 @@ fn burial(jobs: u64, sharing: Sharing) -> bool {
 
 /// One job fails, and with it all that wait for it.
 fn failed_dependency(jobs: u64, sharing: Sharing) -> bool {
-    let mut bench = Bench::new();
-    bench.add_all(1, |_, job| job);
-    let lease = bench.lease(1, 3_600_000).remove(0);
+    let mut fixture = Fixture::new();
+    fixture.add_all(1, |_, job| job);
+    let lease = fixture.lease(1, 3_600_000).remove(0);
     let dependency = lease.job.clone();
-    bench.add_all(jobs, |_, job| NewJob { depends_on: vec![dependency.clone()], ..job });
-    assert_eq!(count(&bench.state.totals(), JobState::Blocked), jobs);
+    fixture.add_all(jobs, |_, job| NewJob { depends_on: vec![dependency.clone()], ..job });
+    assert_eq!(count(&fixture.state.totals(), JobState::Blocked), jobs);
     let fail = Command::Fail(Fail { lease, error: None, retry: Retry::Never });
-    let applies = bench.work_off(fail, sharing, |totals, entries| {
+    let applies = fixture.work_off(fail, sharing, |totals, entries| {
         let failed = (entries * steps_max()).min(jobs);
         assert_eq!(count(totals, JobState::Failed), failed + 1);
         assert_eq!(count(totals, JobState::Blocked), jobs - failed);
@@ -157,11 +157,11 @@ fn failed_dependency(jobs: u64, sharing: Sharing) -> bool {
 
 /// Leases that end in one instant. What they held is ready again, so nothing claims here.
 fn expired_leases(jobs: u64, sharing: Sharing) -> bool {
-    let mut bench = Bench::new();
-    bench.add_all(jobs, |_, job| job);
-    bench.lease(jobs, 3_600_000);
-    bench.load.clock += 3_600_000;
-    let applies = bench.work_off_all(Vec::new(), sharing, |totals, entries| {
+    let mut fixture = Fixture::new();
+    fixture.add_all(jobs, |_, job| job);
+    fixture.lease(jobs, 3_600_000);
+    fixture.load.clock += 3_600_000;
+    let applies = fixture.work_off_all(Vec::new(), sharing, |totals, entries| {
         let expired = (entries * steps_max()).min(jobs);
         assert_eq!(count(totals, JobState::Pending), expired);
         assert_eq!(count(totals, JobState::Claimed), jobs - expired);
@@ -172,8 +172,8 @@ fn expired_leases(jobs: u64, sharing: Sharing) -> bool {
 /// What an operator does to all jobs that a filter finds, as many in an entry as a server puts there: they are called
 /// off, put back, and moved.
 fn of_a_filter(jobs: u64, sharing: Sharing) -> bool {
-    let mut bench = Bench::new();
-    bench.add_all(jobs, |_, job| job);
+    let mut fixture = Fixture::new();
+    fixture.add_all(jobs, |_, job| job);
     let change =
         JobChange { queue: Some(queue("other")), priority: Some(7), ..JobChange::default() };
     let deeds = [
@@ -182,53 +182,53 @@ fn of_a_filter(jobs: u64, sharing: Sharing) -> bool {
         ("move, by a filter", BulkAction::Change(change), JobState::Pending),
     ];
     deeds.into_iter().fold(true, |holds, (what, action, state)| {
-        let applies = bench.on_all(&action, sharing);
-        assert_eq!(count(&bench.state.totals(), state), jobs);
+        let applies = fixture.on_all(&action, sharing);
+        assert_eq!(count(&fixture.state.totals(), state), jobs);
         holds & applies.report(what, jobs, sharing)
     })
 }
 
 /// A batch is cancelled, retried, cancelled again, and removed with its children.
 fn batch(jobs: u64, sharing: Sharing) -> bool {
-    let mut bench = Bench::new();
+    let mut fixture = Fixture::new();
     let id = JobId::parse("batch").expect("an id");
-    bench.add_children(&id, &SetOwner::Batch(queue("default")), jobs);
-    bench.lease(jobs / 100, 3_600_000);
+    fixture.add_children(&id, &SetOwner::Batch(queue("default")), jobs);
+    fixture.lease(jobs / 100, 3_600_000);
     let cancel = Command::Cancel(Cancel { job: id.clone() });
-    let applies = bench.work_off_all(vec![cancel.clone()], sharing, |_, _| {});
-    assert_eq!(count(&bench.state.totals(), JobState::Cancelled), jobs + 1);
+    let applies = fixture.work_off_all(vec![cancel.clone()], sharing, |_, _| {});
+    assert_eq!(count(&fixture.state.totals(), JobState::Cancelled), jobs + 1);
     let mut holds = applies.report("cancel of a batch", jobs, sharing);
 
-    let retry = bench.operation(Action::RetryJob(id.clone()));
+    let retry = fixture.operation(Action::RetryJob(id.clone()));
     tidy_up();
-    let applies = bench.work_off_all(vec![retry], sharing, |_, _| {});
-    assert_eq!(count(&bench.state.totals(), JobState::Pending), jobs);
+    let applies = fixture.work_off_all(vec![retry], sharing, |_, _| {});
+    assert_eq!(count(&fixture.state.totals(), JobState::Pending), jobs);
     holds &= applies.report("retry of a batch", jobs, sharing);
 
-    bench.apply(vec![cancel]);
-    bench.settle();
-    bench.load.clock += Limits::default().retention_ms;
+    fixture.apply(vec![cancel]);
+    fixture.settle();
+    fixture.load.clock += Limits::default().retention_ms;
     tidy_up();
-    let applies = bench.work_off_all(Vec::new(), sharing, |_, _| {});
-    assert!(bench.state.children(&id).is_none() && bench.state.totals().total == 0);
+    let applies = fixture.work_off_all(Vec::new(), sharing, |_, _| {});
+    assert!(fixture.state.children(&id).is_none() && fixture.state.totals().total == 0);
     holds & applies.report("removal of a batch", jobs, sharing)
 }
 
 /// A parent completes, which drops its set and cancels the children.
 fn dropped_set(jobs: u64, sharing: Sharing) -> bool {
-    let mut bench = Bench::new();
-    bench.add_all(1, |_, job| job);
-    let lease = bench.lease(1, 3_600_000).remove(0);
-    bench.add_children(&lease.job, &SetOwner::Lease(lease.token), jobs);
+    let mut fixture = Fixture::new();
+    fixture.add_all(1, |_, job| job);
+    let lease = fixture.lease(1, 3_600_000).remove(0);
+    fixture.add_children(&lease.job, &SetOwner::Lease(lease.token), jobs);
     let complete = Command::Complete(Complete { lease, result: None, follow_ups: Vec::new() });
     tidy_up();
-    let applies = bench.work_off_all(vec![complete], sharing, |_, _| {});
-    assert_eq!(count(&bench.state.totals(), JobState::Cancelled), jobs);
+    let applies = fixture.work_off_all(vec![complete], sharing, |_, _| {});
+    assert_eq!(count(&fixture.state.totals(), JobState::Cancelled), jobs);
     applies.report("drop of a child set", jobs, sharing)
 }
 
 /// A state, and what it is fed with.
-struct Bench {
+struct Fixture {
     state: State,
     load: Load,
 }
@@ -236,7 +236,7 @@ struct Bench {
 /// What each apply took, in order.
 struct Applies(Vec<Took>);
 
-impl Bench {
+impl Fixture {
     fn new() -> Self {
         Self { state: State::with_limits(Limits::default()), load: Load::default() }
     }

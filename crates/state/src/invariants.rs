@@ -432,10 +432,10 @@ fn check_tokens_are_unique(state: &State) -> Result<(), Violation> {
 
 /// No line of a group has two leased jobs (S11).
 fn check_groups(state: &State) -> Result<(), Violation> {
-    let mut holding = BTreeSet::new();
+    let mut holders = BTreeSet::new();
     for job in state.jobs.values().filter(|job| job.lease().is_some()) {
         for line in job.lines() {
-            let is_first = holding.insert(line.clone());
+            let is_first = holders.insert(line.clone());
             require("S11", is_first, || format!("group {} has two leased jobs", line.0))?;
         }
     }

@@ -386,7 +386,7 @@ impl StateImage {
         let mut written = SnapshotAttributeIds::default();
         let jobs = self.jobs.values().flat_map(move |job| job_records(&job, &mut written));
         let tombstones = tombstone_records(&self.tombstones);
-        let remains = self.retained_results.iter().map(|(tombstone, retained_result)| {
+        let retained_results = self.retained_results.iter().map(|(tombstone, retained_result)| {
             Record::Remains { tombstone: tombstone.0, retained_result: retained_result.clone() }
         });
         let workers = self.workers.values().map(worker_record);
@@ -463,7 +463,7 @@ impl StateImage {
             )
             .chain(self.rows.iter().map(|(key, row)| Record::ChildRow(key.0, key.1, row.clone())))
             .chain(tombstones)
-            .chain(remains)
+            .chain(retained_results)
             .chain(workers)
             .chain(memory)
             .chain(next_turn)

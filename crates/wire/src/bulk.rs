@@ -226,7 +226,7 @@ impl BulkVerb {
 pub struct BulkRequest {
     /// The action.
     #[serde(rename = "do")]
-    pub deed: BulkVerb,
+    pub verb: BulkVerb,
     /// The conditions that the jobs must meet. `{}` means all jobs.
     #[serde(rename = "where")]
     pub filter: JobFilter,
@@ -367,7 +367,7 @@ impl BulkRequest {
                 .ok_or_else(|| ApiError::invalid("after", "must be the `next` of an earlier call"))
         });
         let request = Self {
-            deed: verb,
+            verb,
             filter,
             limit: limit.and_then(|limit| limit.try_into().ok()).unwrap_or(JOBS_AT_ONCE),
             after: after.transpose()?,
@@ -397,7 +397,7 @@ impl BulkRequest {
             return Err(ApiError::invalid("summary", "requires `dry_run`"));
         }
         let changes = request.change.as_ref().is_some_and(|change| !change.are_none());
-        match (request.deed == BulkVerb::Change, changes) {
+        match (request.verb == BulkVerb::Change, changes) {
             (true, false) => Err(missing("change", "the changes, such as {\"priority\": 80}")),
             (false, true) => Err(ApiError::invalid("change", "is only for \"do\": \"change\"")),
             _ => Ok(request),

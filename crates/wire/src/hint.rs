@@ -248,12 +248,12 @@ pub(super) fn for_short_form<'job>(
     let slips = rest.take(FIELDS_MAX).filter_map(|(name, value)| {
         if let Some(field) = JobField::named(name) {
             // Skips `private`, which is common in payloads.
-            let is_meant = field.wanted != ExpectedValue::Anything && field.wanted.fits(value);
+            let is_meant = field.expected != ExpectedValue::Anything && field.expected.fits(value);
             return (is_meant && field.allowed != Allowed::Always).then(|| field.hint());
         }
         let known = match CLIENT_NAMES.iter().find(|(client_name, _)| *client_name == name) {
             Some((_, known)) => *known,
-            None => known(name).filter(|field| field.wanted.fits(value))?.name,
+            None => known(name).filter(|field| field.expected.fits(value))?.name,
         };
         // If the request also has the right field, this one isn't a typo.
         (!names.contains(&known)).then(|| {

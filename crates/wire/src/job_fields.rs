@@ -37,7 +37,7 @@ pub struct JobField {
     /// Its name in a request.
     pub name: &'static str,
     /// The kind of its value.
-    pub wanted: ExpectedValue,
+    pub expected: ExpectedValue,
     /// Where it counts as a field, and not as a part of the payload.
     pub allowed: Allowed,
 }
@@ -69,7 +69,7 @@ pub enum ExpectedValue {
 }
 
 const fn field(name: &'static str, expected: ExpectedValue, allowed: Allowed) -> JobField {
-    JobField { name, wanted: expected, allowed }
+    JobField { name, expected, allowed }
 }
 
 impl JobField {

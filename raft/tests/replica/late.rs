@@ -60,7 +60,8 @@ impl Net for SlowHelloNet {
                 return Ok(Box::new(ours) as Box<dyn Connection>);
             }
             let responses = Box::pin(sleep(LATE));
-            Ok(Box::new(DelayedConnection { inner, answers: responses }) as Box<dyn Connection>)
+            Ok(Box::new(DelayedConnection { inner, response_delay: responses })
+                as Box<dyn Connection>)
         })
     }
 
@@ -72,7 +73,7 @@ impl Net for SlowHelloNet {
 struct DelayedConnection {
     inner: Box<dyn Connection>,
     /// No data can be read before this time.
-    answers: Pin<Box<Sleep>>,
+    response_delay: Pin<Box<Sleep>>,
 }
 
 impl AsyncRead for DelayedConnection {
@@ -81,8 +82,8 @@ impl AsyncRead for DelayedConnection {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if !self.answers.is_elapsed() {
-            ready!(self.answers.as_mut().poll(context));
+        if !self.response_delay.is_elapsed() {
+            ready!(self.response_delay.as_mut().poll(context));
         }
         Pin::new(&mut self.inner).poll_read(context, buffer)
     }

@@ -106,7 +106,7 @@ pub(crate) fn user(id: u32) -> String {
 /// The user who is to own a data directory that root fills: the owner of the directory, or of the folder in which it is made.
 pub(crate) struct DirectoryOwner {
     /// The folder that existed before, and its entries then. These keep their owners.
-    place: PathBuf,
+    ancestor: PathBuf,
     known: Vec<PathBuf>,
     /// The data directory.
     directory: PathBuf,
@@ -121,7 +121,7 @@ impl DirectoryOwner {
         let (metadata, known) = (ancestor.metadata().ok()?, entries(&ancestor).ok()?);
         let (user, group) = (metadata.uid(), metadata.gid());
         (geteuid().is_root() && user != 0).then_some(Self {
-            place: ancestor,
+            ancestor: ancestor,
             known,
             directory,
             user,
@@ -132,12 +132,12 @@ impl DirectoryOwner {
     /// Gives the user what was made since.
     pub(crate) fn inherit(&self) -> io::Result<()> {
         let is_ours =
-            |path: &PathBuf| self.place == self.directory || self.directory.starts_with(path);
+            |path: &PathBuf| self.ancestor == self.directory || self.directory.starts_with(path);
         // An empty server may have left its folders, which the restore then fills.
         let is_made = |path: &PathBuf| {
             !self.known.contains(path) || MADE.iter().any(|name| path.ends_with(name))
         };
-        let all = entries(&self.place)?;
+        let all = entries(&self.ancestor)?;
         all.iter()
             .filter(|path| is_ours(path) && is_made(path))
             .try_for_each(|path| self.chown_tree(path))

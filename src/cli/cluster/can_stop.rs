@@ -378,7 +378,7 @@ mod tests {
     }
 
     /// The verdict if every server reports that it is fit, unless `views` have another report.
-    fn said(name: &str, contact: &LeaseStatus, views: &[ServerView]) -> String {
+    fn message(name: &str, contact: &LeaseStatus, views: &[ServerView]) -> String {
         let fit = ServerFitness { obstacle: None, start_error: None };
         let reports =
             contact.followers.iter().map(|follower| (follower.node_id.clone(), fit.clone()));
@@ -395,20 +395,20 @@ mod tests {
     #[test]
     fn a_voter_counts_only_if_it_responds_now_and_has_caught_up() {
         let mut three = cluster(3);
-        assert_is(&said("n1", &three, &[]), "Yes", "without n1: n2, n3. n1 leads");
+        assert_is(&message("n1", &three, &[]), "Yes", "without n1: n2, n3. n1 leads");
         three.followers[2].match_index = 9;
-        assert_is(&said("n2", &three, &[]), "NotNow", "n3 is still catching up");
+        assert_is(&message("n2", &three, &[]), "NotNow", "n3 is still catching up");
         for ms in [Some(100), Some(5_000), None] {
             three.followers[2] =
                 Follower { match_index: 10, acknowledged_ms_ago: ms, ..three.followers[2].clone() };
-            assert_is(&said("n2", &three, &[]), "NotNow", "n3 doesn't respond");
+            assert_is(&message("n2", &three, &[]), "NotNow", "n3 doesn't respond");
         }
-        assert_is(&said("n3", &three, &[]), "Yes", "may be down already");
+        assert_is(&message("n3", &three, &[]), "Yes", "may be down already");
         let mut five = cluster(5);
         five.followers[4].acknowledged_ms_ago = None;
-        assert_is(&said("n2", &five, &[]), "Yes", "n1, n3, n4.");
+        assert_is(&message("n2", &five, &[]), "Yes", "n1, n3, n4.");
         five.is_leader = false;
-        assert_is(&said("n2", &five, &[]), "NotNow", "no leader");
+        assert_is(&message("n2", &five, &[]), "NotNow", "no leader");
     }
 
     #[test]
@@ -417,23 +417,23 @@ mod tests {
         for code in ["replicas_differ", "voter_lagging"] {
             let views = [view("n2", Some((code, "n3")))];
             assert_is(
-                &said("n1", &three, &views),
+                &message("n1", &three, &views),
                 "NotNow",
                 &format!("n3 has the problem `{code}`"),
             );
-            assert_is(&said("n3", &three, &views), "Yes", "n1, n2");
+            assert_is(&message("n3", &three, &views), "Yes", "n1, n2");
         }
         let undecided = [view("n2", Some(("replicas_differ", "")))];
-        assert_is(&said("n3", &three, &undecided), "NotNow", "replicas_differ");
+        assert_is(&message("n3", &three, &undecided), "NotNow", "replicas_differ");
         assert_is(
-            &said("n3", &three, &[view("n2", Some(("two_clusters", "")))]),
+            &message("n3", &three, &[view("n2", Some(("two_clusters", "")))]),
             "NotNow",
             "two clusters",
         );
         let cut_off = [view("n2", Some(("voter_lagging", "n3")))];
-        assert_is(&said("n2", &three, &cut_off), "Yes", "n1, n3");
+        assert_is(&message("n2", &three, &cut_off), "Yes", "n1, n3");
         let replaying = [ServerView { is_ready: false, ..view("n3", None) }];
-        assert_is(&said("n1", &three, &replaying), "NotNow", "n3 isn't ready");
+        assert_is(&message("n1", &three, &replaying), "NotNow", "n3 isn't ready");
     }
 
     /// The view of `n1`, which has the problem `disk_short` for `n3`, and this report from it.
@@ -449,18 +449,18 @@ mod tests {
     #[test]
     fn the_report_of_a_voter_counts_instead_of_its_problems() {
         let three = cluster(3);
-        assert_is(&said("n2", &three, &reported(None, None)), "Yes", "n1, n3");
+        assert_is(&message("n2", &three, &reported(None, None)), "Yes", "n1, n3");
         let unready = reported(Some("isn't ready"), None);
-        assert_is(&said("n2", &three, &unready), "NotNow", "n3 isn't ready");
-        assert_is(&said("n3", &three, &unready), "Yes", "n1, n2");
+        assert_is(&message("n2", &three, &unready), "NotNow", "n3 isn't ready");
+        assert_is(&message("n3", &three, &unready), "Yes", "n1, n2");
     }
 
     #[test]
     fn a_server_that_would_not_start_again_cannot_be_stopped() {
         let three = cluster(3);
         let views = reported(None, Some("a file is missing"));
-        assert_is(&said("n3", &three, &views), "NotNow", "n3 wouldn't start again");
-        assert_is(&said("n2", &three, &views), "Yes", "n1, n3");
+        assert_is(&message("n3", &three, &views), "NotNow", "n3 wouldn't start again");
+        assert_is(&message("n2", &three, &views), "Yes", "n1, n3");
     }
 
     #[test]
@@ -478,7 +478,7 @@ mod tests {
     fn a_voter_that_clients_cannot_reach_does_not_count() {
         let (three, views) = (cluster(3), [view("n1", None), view("n2", None)]);
         assert_is(
-            &said("n2", &three, &unreachable("n2", &three, &views, 1)),
+            &message("n2", &three, &unreachable("n2", &three, &views, 1)),
             "NotNow",
             "n3 isn't ready",
         );
@@ -490,8 +490,8 @@ mod tests {
     fn a_learner_can_be_stopped_but_does_not_count_for_a_majority() {
         let mut contact = cluster(3);
         contact.followers[2].is_voter = false;
-        assert_is(&said("n3", &contact, &[]), "Yes", "n3 is a learner");
-        assert_is(&said("n2", &contact, &[]), "Never", "one of only two voters");
-        assert_is(&said("n1", &cluster(1), &[]), "Never", "the only voter");
+        assert_is(&message("n3", &contact, &[]), "Yes", "n3 is a learner");
+        assert_is(&message("n2", &contact, &[]), "Never", "one of only two voters");
+        assert_is(&message("n1", &cluster(1), &[]), "Never", "the only voter");
     }
 }

@@ -139,7 +139,7 @@ impl Console {
         let mut answered = 0;
         loop {
             let picture = self.view();
-            let response = picture.voters.iter().filter(|voter| voter.answers()).count();
+            let response = picture.voters.iter().filter(|voter| voter.is_responding()).count();
             if response > answered {
                 self.work.spread()?;
             }

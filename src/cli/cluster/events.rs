@@ -143,7 +143,7 @@ fn details(event: &Event) -> Vec<String> {
 mod tests {
     use super::*;
 
-    fn shown(format: Format, json: &str) -> String {
+    fn formatted(format: Format, json: &str) -> String {
         line(format, &serde_json::from_str(json).unwrap(), json.to_owned())
     }
 
@@ -154,10 +154,10 @@ mod tests {
         let json = json.replace("\n            ", "");
         let plain = "2023-11-14T22:13:20.123Z job_claimed j queue=q state=claimed attempt=2 worker=w1 \
                      token=9 rev=9\n";
-        assert_eq!(shown(Format::Plain, &json), plain);
-        assert_eq!(shown(Format::Jsonl, &json), format!("{json}\n"));
-        assert_eq!(shown(Format::Json, &json), format!("{json}\n"));
-        let table = shown(Format::Table, &json);
+        assert_eq!(formatted(Format::Plain, &json), plain);
+        assert_eq!(formatted(Format::Jsonl, &json), format!("{json}\n"));
+        assert_eq!(formatted(Format::Json, &json), format!("{json}\n"));
+        let table = formatted(Format::Table, &json);
         assert!(table.starts_with(" 2023-11-14T22:13:20.123Z  job_claimed        j  "), "{table}");
     }
 
@@ -181,7 +181,7 @@ mod tests {
                 "1970-01-01T00:00:00.000Z moon_rose -\n",
             ),
         ] {
-            assert_eq!(shown(Format::Plain, json), line);
+            assert_eq!(formatted(Format::Plain, json), line);
         }
     }
 }

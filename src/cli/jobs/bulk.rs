@@ -86,7 +86,7 @@ pub(super) struct SelectionArgs {
 #[derive(Debug, Clone)]
 pub(super) struct BulkOperation {
     /// The action.
-    pub(super) deed: BulkVerb,
+    pub(super) verb: BulkVerb,
     /// The filter.
     pub(super) filter: JobFilter,
     /// The changes of [`BulkVerb::Change`].
@@ -108,12 +108,12 @@ impl BulkOperation {
 
     /// The action on the jobs that match a filter.
     pub(super) fn new(verb: BulkVerb, filter: JobFilter) -> Self {
-        Self { deed: verb, filter, change: None, by: None, ignore_dependencies: false }
+        Self { verb, filter, change: None, by: None, ignore_dependencies: false }
     }
 
     /// Explains why the servers refused jobs that matched.
     pub(super) fn skipped(&self, count: u64) -> String {
-        let why = match self.deed {
+        let why = match self.verb {
             BulkVerb::Retry => {
                 "a dependency expired and is gone (use --ignore-dependencies to run without it), or the queue was deleted, or the payload exceeds the queue's max_bytes, or a workflow has unsaved steps, or the retry could undo a workflow's compensation. `queue retry ID` explains each case"
             }
@@ -176,7 +176,7 @@ impl BulkOperation {
         if skipped == 0 {
             return Exit::OK;
         }
-        let hint = match self.deed {
+        let hint = match self.verb {
             BulkVerb::Retry => ", and `queue retry ID` explains the refusal",
             BulkVerb::Discard => ", and `queue discard ID` explains the refusal",
             _ => "",
@@ -304,7 +304,7 @@ impl BulkOperation {
 
     /// Whether the servers also search their archives, as they do for a discard of more than failed jobs.
     pub(super) fn searches_archives(&self) -> bool {
-        self.deed == BulkVerb::Discard
+        self.verb == BulkVerb::Discard
             && self.filter.states.iter().any(|state| *state != JobState::Failed)
     }
 
@@ -312,7 +312,7 @@ impl BulkOperation {
         let request = BulkRequest { limit: page_size(most), ..self.request(true) };
         let mut found = session.client.bulk(request).await?.value;
         let has_more = found.next.is_some() && found.count < most;
-        if has_more && (self.deed == BulkVerb::Retry || self.searches_archives()) {
+        if has_more && (self.verb == BulkVerb::Retry || self.searches_archives()) {
             // A count would include the jobs that the action skips, and covers only one archive.
             let count = Cell::new(0);
             found = self.rounds(session, most, true, &count).await?;
@@ -336,7 +336,7 @@ impl BulkOperation {
 
     fn request(&self, dry_run: bool) -> BulkRequest {
         BulkRequest {
-            deed: self.deed,
+            verb: self.verb,
             filter: self.filter.clone(),
             change: self.change.clone(),
             limit: self.round_max(),
@@ -355,7 +355,7 @@ impl BulkOperation {
         past.archived = self.searches_archives().then_some(true);
         let tags = tags.into_iter().collect();
         let states =
-            if states.is_empty() { self.deed.states(self.change.as_ref()) } else { states };
+            if states.is_empty() { self.verb.states(self.change.as_ref()) } else { states };
         ListRequest { queue, states, work_type, tags, past, limit: 1, after: None }
     }
 
@@ -364,7 +364,7 @@ impl BulkOperation {
     }
 
     fn done(&self) -> &'static str {
-        match self.deed {
+        match self.verb {
             BulkVerb::Retry => "queued again",
             BulkVerb::Cancel => "cancelled",
             BulkVerb::Discard => "discarded",

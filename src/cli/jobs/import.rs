@@ -80,22 +80,22 @@ pub(super) struct Import {
 struct SentBatch {
     lines: Vec<u64>,
     ids: Vec<Option<JobId>>,
-    answer: JoinHandle<Result<Answer<AddBatchResponse>, ClientError>>,
+    response: JoinHandle<Result<Answer<AddBatchResponse>, ClientError>>,
 }
 
 /// A batch with its response.
 struct FinishedBatch {
     lines: Vec<u64>,
     ids: Vec<Option<JobId>>,
-    answer: Result<Result<Answer<AddBatchResponse>, ClientError>, JoinError>,
+    response: Result<Result<Answer<AddBatchResponse>, ClientError>, JoinError>,
 }
 
 /// Waits for the response to the oldest batch in flight; returns `None` at once if there is none. Dropping the
 /// future loses nothing.
 async fn oldest_response(under_way: &mut VecDeque<SentBatch>) -> Option<FinishedBatch> {
-    let response = (&mut under_way.front_mut()?.answer).await;
+    let response = (&mut under_way.front_mut()?.response).await;
     let SentBatch { lines, ids, .. } = under_way.pop_front()?;
-    Some(FinishedBatch { lines, ids, answer: response })
+    Some(FinishedBatch { lines, ids, response: response })
 }
 
 impl Import {
@@ -197,7 +197,7 @@ impl Import {
         answered: FinishedBatch,
         progress: &ProgressBar,
     ) -> Result<(), Failure> {
-        let response = match answered.answer {
+        let response = match answered.response {
             Ok(response) => response.map_err(|error| hint_for_line(error, &answered.lines))?,
             Err(error) => return Err(Failure::new(Exit::FAILED, "internal", error.to_string())),
         };
@@ -293,7 +293,7 @@ fn send(session: &Session, batch: Batch, successes: Arc<AtomicU64>) -> SentBatch
             }
         }
     });
-    SentBatch { lines: batch.lines, ids, answer: response }
+    SentBatch { lines: batch.lines, ids, response: response }
 }
 
 /// The work of the thread that reads ahead.

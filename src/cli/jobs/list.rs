@@ -165,20 +165,20 @@ mod tests {
         {"work_id":"b","queue":"q","work_type":"t","state":"pending","priority":9,"attempt":0,
          "max_attempts":3,"added_at_ms":1,"attempts":[]}],"next":"c1-2","rev":9}"#;
 
-    fn answer() -> Answer<ListResponse> {
+    fn response_with() -> Answer<ListResponse> {
         Answer { value: serde_json::from_str(PAGE).unwrap(), body: PAGE.into() }
     }
 
     #[test]
     fn a_list_is_ids_for_scripts_and_rows_for_people() {
-        let report = report(&answer());
+        let report = report(&response_with());
         assert_eq!(report.plain, ["a", "b"]);
         assert_eq!(report.table.rows.len(), 2);
     }
 
     #[test]
     fn people_are_told_that_there_are_more() {
-        let mut list = answer().value;
+        let mut list = response_with().value;
         assert!(footer(&list, true).unwrap().contains("--after c1-2"));
         list.next = None;
         list.items.clear();

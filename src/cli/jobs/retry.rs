@@ -306,13 +306,13 @@ mod tests {
     use super::*;
     use crate::cli::Cli;
 
-    fn answer(body: &'static str) -> Answer<RetryResponse> {
+    fn response_with(body: &'static str) -> Answer<RetryResponse> {
         Answer { value: serde_json::from_str(body).unwrap(), body: body.into() }
     }
 
     #[test]
     fn a_retry_is_ids_for_scripts_and_a_count_for_people() {
-        let response = answer(
+        let response = response_with(
             r#"{"status":"retried","count":2,"work_ids":["a","b"],"dry_run":true,"more":true,"rev":9}"#,
         );
         let report = report(&response);

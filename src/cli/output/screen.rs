@@ -29,7 +29,7 @@ pub(crate) struct Screen {
     /// The text above the picture.
     title: String,
     /// The picture on the screen.
-    shown: String,
+    displayed: String,
     /// The size of the terminal when that was drawn: lines, columns.
     size: (u16, u16),
 }
@@ -45,7 +45,7 @@ impl Screen {
         // Ctrl-S would stop this process in the middle of a picture.
         keys.input_modes -= InputModes::IXON;
         tcsetattr(io::stdin(), OptionalActions::Now, &keys)?;
-        let screen = Self { before, title, shown: String::new(), size: size() };
+        let screen = Self { before, title, displayed: String::new(), size: size() };
         print_to_reader(&format!("\x1b[?25l{}", screen.title))?;
         Ok(screen)
     }
@@ -54,11 +54,11 @@ impl Screen {
     /// user's text selection.
     pub(crate) fn draw(&mut self, picture: &str) -> io::Result<StdoutState> {
         let size = size();
-        if picture == self.shown && size == self.size {
+        if picture == self.displayed && size == self.size {
             return Ok(StdoutState::There);
         }
         let lines = |text: &str| text.lines().count().min(usize::from(size.0).max(2) - 1);
-        let begin = match self.shown.as_str() {
+        let begin = match self.displayed.as_str() {
             // The terminal rewrapped its lines, so their positions are unknown.
             _ if size != self.size => format!("\x1b[2J\x1b[H{}", self.title),
             "" => String::new(),
@@ -67,7 +67,7 @@ impl Screen {
         let new = picture.lines().take(lines(picture)).map(|line| format!("{line}\x1b[K\n"));
         // Long lines are cut, not wrapped.
         let text = format!("{begin}\x1b[?7l{}\x1b[J\x1b[?7h", new.collect::<String>());
-        (self.shown, self.size) = (picture.to_owned(), size);
+        (self.displayed, self.size) = (picture.to_owned(), size);
         print_to_reader(&text)
     }
 }

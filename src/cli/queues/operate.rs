@@ -161,15 +161,16 @@ fn report(response: &Answer<QueueOperated>) -> CommandOutput {
 mod tests {
     use super::*;
 
-    fn answer(body: &'static str) -> Answer<QueueOperated> {
+    fn response_with(body: &'static str) -> Answer<QueueOperated> {
         Answer { value: serde_json::from_str(body).unwrap(), body: body.into() }
     }
 
     #[test]
     fn plain_is_what_was_done_and_of_a_purge_how_many_it_cancelled() {
-        let paused = report(&answer(r#"{"status":"paused","queue":"q","rev":7}"#));
+        let paused = report(&response_with(r#"{"status":"paused","queue":"q","rev":7}"#));
         assert_eq!(paused.plain, ["paused"]);
-        let purged = report(&answer(r#"{"status":"purged","queue":"q","count":12,"rev":7}"#));
+        let purged =
+            report(&response_with(r#"{"status":"purged","queue":"q","count":12,"rev":7}"#));
         assert_eq!(purged.plain, ["12"]);
         let rows = format!("{:?}", purged.table.rows);
         assert!(rows.contains("cancelled") && rows.contains("purged"), "{rows}");

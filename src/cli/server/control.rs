@@ -43,7 +43,7 @@ pub(crate) struct ServerControl {
     /// The configuration whose keys and certificates are in use. It is locked while they are replaced.
     loaded: Mutex<Config>,
     /// The reason why the next start would fail.
-    trouble: Mutex<Option<Problem>>,
+    problem: Mutex<Option<Problem>>,
 }
 
 /// Reads the configuration again, from the same sources as at the start.
@@ -81,7 +81,7 @@ impl ServerControl {
             reread,
             served: OnceLock::new(),
             loaded: Mutex::new(config.clone()),
-            trouble: Mutex::default(),
+            problem: Mutex::default(),
         }
     }
 
@@ -137,7 +137,7 @@ impl ServerControl {
 
     /// Reports why the next start would fail, or that it wouldn't.
     pub(super) fn set_problem(&self, problem: Option<Problem>) {
-        *self.trouble.lock().expect("nothing panics while the problem is locked") = problem;
+        *self.problem.lock().expect("nothing panics while the problem is locked") = problem;
     }
 
     /// Waits until an operator stops the process.
@@ -175,7 +175,7 @@ impl ProcessControl for ServerControl {
     }
 
     fn problems(&self) -> Vec<Problem> {
-        let problem = self.trouble.lock().expect("nothing panics while the problem is locked");
+        let problem = self.problem.lock().expect("nothing panics while the problem is locked");
         problem.iter().cloned().collect()
     }
 

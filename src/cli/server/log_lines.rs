@@ -188,14 +188,14 @@ mod tests {
 
     /// A writer with a scripted result for each write. It records the bytes that it accepted.
     struct ScriptedWriter {
-        answers: Receiver<io::Result<usize>>,
+        results: Receiver<io::Result<usize>>,
         taken: Arc<Mutex<Vec<u8>>>,
     }
 
     impl Write for ScriptedWriter {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
             let most =
-                self.answers.recv().map_err(|_| io::Error::from(ErrorKind::BrokenPipe))??;
+                self.results.recv().map_err(|_| io::Error::from(ErrorKind::BrokenPipe))??;
             let taken = &bytes[..bytes.len().min(most)];
             self.taken.lock().unwrap().extend_from_slice(taken);
             Ok(taken.len())
@@ -211,7 +211,7 @@ mod tests {
 
     fn scripted() -> (LogWriter, Answers, Arc<Mutex<Vec<u8>>>) {
         let ((response, responses), taken) = (mpsc::channel(), Arc::default());
-        let to = ScriptedWriter { answers: responses, taken: Arc::clone(&taken) };
+        let to = ScriptedWriter { results: responses, taken: Arc::clone(&taken) };
         (LogWriter::start(to, false), response, taken)
     }
 

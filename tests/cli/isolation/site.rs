@@ -90,7 +90,7 @@ impl Connection {
 
     pub(super) fn send(&mut self, method: &str, path: &str, body: &Value) -> Value {
         self.begin(method, path, body);
-        self.answer()
+        self.json_response()
     }
 
     /// Sends a request without waiting for its answer.
@@ -105,7 +105,7 @@ impl Connection {
         self.stream.get_mut().flush().unwrap();
     }
 
-    pub(super) fn answer(&mut self) -> Value {
+    pub(super) fn json_response(&mut self) -> Value {
         let lines = (&mut self.stream).lines().map(Result::unwrap);
         let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
         let length = head.iter().find_map(|line| line.strip_prefix("content-length: "));

@@ -71,7 +71,7 @@ async fn a_repeated_add_keeps_the_identity_of_the_first() {
     let server = Server::start(vec![Reply::Drop, refuse(Code::NoLeader), added()]).await;
     let client = client_of(&[&server.address], 5000);
     client.add(AddRequest::default()).await.unwrap();
-    let requests = server.asked();
+    let requests = server.received();
     assert_eq!(requests.len(), 3);
     assert_eq!(requests[0].1["work_id"].as_str().unwrap().len(), 26);
     assert!(requests.iter().all(|request| *request == requests[0]), "{requests:?}");
@@ -85,7 +85,7 @@ async fn a_repeated_claim_keeps_its_request_id_and_waits_only_what_is_left() {
     let response = client.claim(a_claim(30_000)).await.unwrap();
     let least = 30_000 - milliseconds(before.elapsed());
     assert!(response.value.work.is_some());
-    let requests = server.asked();
+    let requests = server.received();
     let [first, second] =
         [0, 1].map(|position: usize| requests[position].1["wait_ms"].as_u64().unwrap());
     assert!(least <= second && second < first && first <= 30_000, "{requests:?}");
@@ -101,7 +101,7 @@ async fn items_of_a_batch_get_ids_of_their_own() {
     let items = vec![AddRequest::default(), named, AddRequest::default()];
     let batch = AddBatchRequest { items, atomic: true, request_id: None };
     client_of(&[&server.address], 5000).add_batch(batch).await.unwrap();
-    let ids: Vec<String> = server.asked()[0].1["items"]
+    let ids: Vec<String> = server.received()[0].1["items"]
         .as_array()
         .unwrap()
         .iter()
@@ -123,7 +123,7 @@ async fn a_batch_repeated_under_its_request_id_is_the_same_request() {
     for _ in 0..2 {
         client.add_batch(batch.clone()).await.unwrap();
     }
-    let requests = server.asked();
+    let requests = server.received();
     assert!(
         requests.len() == 3 && requests.iter().all(|request| *request == requests[0]),
         "{requests:?}"
@@ -139,7 +139,7 @@ async fn a_refusal_for_good_is_not_repeated() {
     let error =
         client.start(&StartRequest::new(JobId::parse("a").unwrap(), Token(1))).await.unwrap_err();
     assert!(matches!(error, ClientError::Api(error) if error.code == Code::StaleToken));
-    assert_eq!(server.asked().len(), 1);
+    assert_eq!(server.received().len(), 1);
 }
 
 #[tokio::test]
@@ -183,7 +183,7 @@ async fn a_server_is_not_blamed_for_a_call_whose_own_time_was_short() {
     for calls in 1..=3 {
         let error = add_in_vain(&client, &slow).await;
         assert!(matches!(error, ClientError::Unknown { .. }), "{error:?}");
-        assert!(slow.asked().len() <= calls && other.asked().is_empty());
+        assert!(slow.received().len() <= calls && other.received().is_empty());
     }
 }
 
@@ -202,7 +202,7 @@ async fn a_poll_that_is_answered_early_goes_on() {
     let server = Server::start(vec![Reply::Json(none), granted()]).await;
     let response = client_of(&[&server.address], 5000).claim(a_claim(60_000)).await.unwrap();
     assert!(response.value.work.is_some());
-    let requests = server.asked();
+    let requests = server.received();
     assert_eq!((requests.len(), &requests[0].1["request_id"]), (2, &requests[1].1["request_id"]));
     assert!(requests[1].1["wait_ms"].as_u64().unwrap() < 60_000, "{requests:?}");
 }
@@ -235,7 +235,7 @@ async fn a_poll_outlives_the_restart_of_its_only_server() {
     let again = Server::start_on(TcpListener::bind(port).await.unwrap(), vec![granted()]);
     let ended = tokio::time::timeout(Duration::from_secs(30), polling).await.expect("in time");
     assert!(ended.unwrap().unwrap().value.work.is_some());
-    assert_eq!(again.asked().len(), 1);
+    assert_eq!(again.received().len(), 1);
 }
 
 // Situation: a slow link needs twice a call's timeout to send a large request. Claim: the request is sent once, and
@@ -314,9 +314,13 @@ async fn a_server_with_a_long_poll_is_asked_whether_it_is_there_and_kept() {
     let other = Server::start(vec![Reply::Hang]).await;
     let client = client_of(&[&polled.address, &other.address], 600_000);
     let polling = tokio::spawn(async move { client.claim(a_claim(60_000)).await });
-    wait_for_async("four requests", Duration::from_secs(30), async || polled.asked().len() >= 4)
+    wait_for_async("four requests", Duration::from_secs(30), async || polled.received().len() >= 4)
         .await;
-    assert!(polled.asked()[1..].iter().all(|(path, _)| path == "/ready"), "{:?}", polled.asked());
+    assert!(
+        polled.received()[1..].iter().all(|(path, _)| path == "/ready"),
+        "{:?}",
+        polled.received()
+    );
     assert!(!polling.is_finished());
     polling.abort();
 }
@@ -385,7 +389,8 @@ async fn a_denial_does_not_speak_for_a_server_that_is_still_at_it() {
     let denies = Server::start(vec![refuse(Code::Forbidden)]).await;
     let client = client_of(&[&first, &denies.address], 600_000);
     let calling = tokio::spawn(async move { client.cancel(JobId::parse("a").unwrap()).await });
-    wait_for_async("a request", Duration::from_mins(10), async || !denies.asked().is_empty()).await;
+    wait_for_async("a request", Duration::from_mins(10), async || !denies.received().is_empty())
+        .await;
     reported.notify_one();
     calling.await.unwrap().unwrap();
 }
@@ -414,7 +419,7 @@ async fn what_is_no_answer_is_called_so() {
         let client = client_of(&[&server.address], 5000);
         let error = client.work_status().await.unwrap_err();
         assert!(matches!(error, ClientError::BadAnswer { .. }), "{error:?}");
-        assert_eq!(server.asked().len(), 1);
+        assert_eq!(server.received().len(), 1);
     }
     // A proxy may soon reach its server again, so a call is repeated, unless it asks about the present.
     let of_proxy = Reply::Text(502, "<html>");
@@ -423,7 +428,7 @@ async fn what_is_no_answer_is_called_so() {
     let error = client.health().await.unwrap_err();
     assert!(matches!(error, ClientError::BadAnswer { .. }), "{error:?}");
     client.cancel(JobId::parse("a").unwrap()).await.unwrap();
-    assert_eq!(server.asked().len(), 3);
+    assert_eq!(server.received().len(), 3);
 }
 
 /// New codes may be added to the API at any time. Today's client must understand an error that has such a code.
@@ -447,7 +452,7 @@ async fn a_question_about_the_present_is_asked_once() {
     let client = client_of(&[&server.address], 5000);
     let error = client.ready().await.unwrap_err();
     assert!(matches!(error, ClientError::Api(error) if error.code == Code::NotReady));
-    assert_eq!(server.asked().len(), 1);
+    assert_eq!(server.received().len(), 1);
 }
 
 #[tokio::test]
@@ -458,7 +463,7 @@ async fn get_waits_in_the_query() {
     let client = client_of(&[&server.address], 5000);
     let job = client.get(&JobId::parse("a").unwrap(), Duration::from_secs(90)).await.unwrap();
     assert_eq!(job.value.job.work_type, WorkType::parse("t").ok());
-    let requests = server.asked();
+    let requests = server.received();
     let wait_ms: u64 = requests[0].0.strip_prefix("/work/get/a?wait_ms=").unwrap().parse().unwrap();
     assert!((1000..=60_000).contains(&wait_ms), "at most one long poll's wait: {requests:?}");
 }
@@ -542,7 +547,7 @@ async fn a_repeated_operation_keeps_its_request_id() {
             _ => client.resume_worker(&worker).await.map(drop),
         };
         ended.unwrap();
-        let requests = server.asked();
+        let requests = server.received();
         assert!(
             requests.len() == 3 && requests.iter().all(|request| *request == requests[0]),
             "{requests:?}"
@@ -562,7 +567,7 @@ async fn a_list_goes_on_where_the_servers_page_ended() {
     let request = ListRequest { limit: 3, ..ListRequest::default() };
     let first = client.list(&request).await.unwrap();
     client.list(&ListRequest { after: first.value.next, ..request }).await.unwrap();
-    let paths: Vec<String> = server.asked().into_iter().map(|(path, _)| path).collect();
+    let paths: Vec<String> = server.received().into_iter().map(|(path, _)| path).collect();
     assert_eq!(paths, ["/work/list?limit=3", "/work/list?limit=3&after=of%20the%20server%27s"]);
 }
 

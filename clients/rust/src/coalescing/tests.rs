@@ -59,7 +59,7 @@ async fn adds_at_the_same_time_are_one_request_and_each_has_its_own_answer() {
     let (server, client) = scripted(vec![added(&[of("a"), refused, of("c")])]).await;
     let (first, second, third) =
         tokio::join!(client.add(job("a")), client.add(job("b")), client.add(job("c")));
-    let requests = server.asked();
+    let requests = server.received();
     assert_eq!(requests.len(), 1, "{requests:?}");
     assert_eq!(
         (&*requests[0].0, requests[0].1["items"].as_array().unwrap().len()),
@@ -76,9 +76,9 @@ async fn what_is_asked_meanwhile_goes_with_the_next_request() {
     for (others, id) in ["a", "b", "c", "d"].into_iter().enumerate() {
         let client = client.clone();
         tokio::spawn(async move { client.add(job(id)).await });
-        until(|| server.asked().len() > others.min(IN_FLIGHT - 1)).await;
+        until(|| server.received().len() > others.min(IN_FLIGHT - 1)).await;
     }
-    assert_eq!(server.asked().len(), IN_FLIGHT, "the others wait for one of them to end");
+    assert_eq!(server.received().len(), IN_FLIGHT, "the others wait for one of them to end");
 }
 
 #[tokio::test]
@@ -88,7 +88,7 @@ async fn one_that_spoils_a_batch_is_the_only_one_refused() {
     let (good, bad) = tokio::join!(client.add(job("a")), client.add(job("b")));
     assert_eq!(good.unwrap().work_id.as_str(), "a");
     assert!(matches!(&bad, Err(ClientError::Api(refusal)) if refusal.code == Code::InvalidJson));
-    assert_eq!(server.asked().len(), 3);
+    assert_eq!(server.received().len(), 3);
 }
 
 #[tokio::test]
@@ -104,7 +104,7 @@ async fn claimants_share_a_claim_and_who_gets_nothing_goes_on_waiting() {
         Work::Lost(lost) => panic!("{lost:?}"),
     });
     assert_eq!(ids.collect::<Vec<_>>(), ["a", "b", "c"]);
-    let requests = server.asked();
+    let requests = server.received();
     assert_eq!([&requests[0].1["max"], &requests[1].1["max"]], [3, 1]);
     assert!(requests[0].1["wait_ms"].as_u64().unwrap() <= 8000, "the shortest wait: {requests:?}");
 }
@@ -122,7 +122,7 @@ async fn a_claimant_whose_time_is_up_does_not_wait_for_the_polls_of_others() {
     };
     assert!(matches!(in_time(0).await, Some(Work::Granted(work)) if work.work_id.as_str() == "a"));
     assert!(in_time(30).await.is_none());
-    let requests = server.asked();
+    let requests = server.received();
     let alone = |(_, body): &(String, Value)| body["max"] == 1 && body.get("wait_ms").is_none();
     assert!(
         requests.len() == 4 && requests[2..].iter().all(alone),
@@ -138,7 +138,7 @@ async fn claimants_whose_time_is_up_share_one_request_more() {
         let unanswered = timeout(Duration::from_millis(50), client.claim(claim(0))).await;
         assert!(unanswered.is_err(), "{unanswered:?}");
     }
-    assert_eq!(server.asked().len(), IN_FLIGHT + 1);
+    assert_eq!(server.received().len(), IN_FLIGHT + 1);
 }
 
 /// Fills all slots for requests with long polls, and adds a claimant that finds no slot.
@@ -146,7 +146,7 @@ async fn wait_for_an_hour(server: &Server, client: &Coalescing) {
     for others in 0..=IN_FLIGHT {
         let client = client.clone();
         tokio::spawn(async move { client.claim(claim(3_600_000)).await });
-        until(|| server.asked().len() > others.min(IN_FLIGHT - 1)).await;
+        until(|| server.received().len() > others.min(IN_FLIGHT - 1)).await;
     }
 }
 
@@ -162,10 +162,10 @@ async fn a_job_granted_to_a_claimant_that_left_is_released() {
     let (server, client) = scripted(vec![granted(&["a"])]).await;
     tokio::select! { biased;
         early = client.claim(claim(9000)) => panic!("{early:?}"),
-        () = until(|| !server.asked().is_empty()) => {}
+        () = until(|| !server.received().is_empty()) => {}
     }
-    until(|| server.asked().len() > 1).await;
-    let requests = server.asked();
+    until(|| server.received().len() > 1).await;
+    let requests = server.received();
     assert_eq!((&*requests[1].0, &requests[1].1["work_id"]), ("/work/release", &json!("a")));
 }
 
@@ -174,13 +174,13 @@ async fn a_job_granted_to_a_claimant_that_left_is_released() {
 async fn a_withdrawn_claim_still_brings_the_job_that_it_got() {
     let (server, client) = scripted(vec![Reply::Hang, granted(&["a"])]).await;
     let withdraw = async {
-        until(|| !server.asked().is_empty()).await;
+        until(|| !server.received().is_empty()).await;
         client.withdraw_claims();
     };
     let (work, ()) = tokio::join!(client.claim(claim(9000)), withdraw);
     assert!(matches!(work, Ok(Some(Work::Granted(_)))), "{work:?}");
     assert!(client.claim(claim(9000)).await.unwrap().is_none());
-    let requests = server.asked();
+    let requests = server.received();
     let [(_, first), (_, again)] = &requests[..] else { panic!("{requests:?}") };
     assert_eq!((&again["request_id"], again.get("wait_ms")), (&first["request_id"], None));
 }
@@ -206,8 +206,8 @@ async fn completions_at_the_same_time_share_a_claim() {
     assert_eq!(next.work_id.as_str(), "x");
     assert!(matches!(second, Err(ClientError::Api(error)) if error.code == Code::StaleToken));
     assert!(third.unwrap().1.is_none(), "it claims again");
-    until(|| server.asked().len() == 2).await;
-    let requests = server.asked();
+    until(|| server.received().len() == 2).await;
+    let requests = server.received();
     assert_eq!(
         (&*requests[0].0, &requests[0].1["next"]["max"]),
         ("/work/complete_batch", &json!(2))

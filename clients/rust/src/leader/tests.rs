@@ -71,9 +71,9 @@ async fn a_write_leaves_a_replaced_leader() {
     follower.set_names(["a", "n1", "n1"]);
     // A slow machine may have paused the watch while the writes moved.
     tokio::time::sleep(WATCH_PAUSE).await;
-    let before = follower.asked().len();
+    let before = follower.received().len();
     assert_eq!(add(&client).await, "n1");
-    assert_eq!(follower.asked()[before].0, "/ready", "the follower is asked who leads");
+    assert_eq!(follower.received()[before].0, "/ready", "the follower is asked who leads");
 }
 
 #[tokio::test(start_paused = true)]

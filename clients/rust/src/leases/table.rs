@@ -296,7 +296,7 @@ mod tests {
         }
     }
 
-    fn answer(token: u64, status: HeartbeatStatus, left_ms: Option<u64>) -> HeartbeatResponse {
+    fn response(token: u64, status: HeartbeatStatus, left_ms: Option<u64>) -> HeartbeatResponse {
         let work_id = JobId::parse("a").unwrap();
         let item =
             HeartbeatResult { work_id, token: Token(token), status, lease_expires_in_ms: left_ms };
@@ -316,7 +316,7 @@ mod tests {
     #[test]
     fn an_extended_lease_counts_from_before_the_request_that_extended_it() {
         let (mut table, _hears) = table(&[(1, 30_000)]);
-        table.record(&answer(1, HeartbeatStatus::Extended, Some(30_000)), NOW + seconds(10));
+        table.record(&response(1, HeartbeatStatus::Extended, Some(30_000)), NOW + seconds(10));
         assert_eq!(table.next_end(), Some(NOW + seconds(39)));
     }
 
@@ -339,9 +339,9 @@ mod tests {
             (HeartbeatStatus::CancelRequested, Lost::Cancelled),
         ] {
             let (mut table, hears) = table(&[(1, 30_000)]);
-            table.record(&answer(2, status, None), NOW);
+            table.record(&response(2, status, None), NOW);
             assert_eq!(*hears[0].borrow(), None);
-            table.record(&answer(1, status, None), NOW);
+            table.record(&response(1, status, None), NOW);
             assert_eq!(*hears[0].borrow(), Some(why));
         }
     }
@@ -349,7 +349,7 @@ mod tests {
     #[test]
     fn a_cancelled_job_stays_only_in_the_periodic_heartbeats_until_it_ends() {
         let (mut table, hears) = table(&[(1, 30_000)]);
-        table.record(&answer(1, HeartbeatStatus::CancelRequested, None), NOW);
+        table.record(&response(1, HeartbeatStatus::CancelRequested, None), NOW);
         table.expire(NOW + seconds(60));
         assert_eq!((*hears[0].borrow(), table.next_end()), (Some(Lost::Cancelled), None));
         assert!(table.all().is_empty());
@@ -416,7 +416,7 @@ mod tests {
         let (mut table, _hears) = table(&[]);
         assert_eq!(table.next_beat(), None);
         table.record(
-            &HeartbeatResponse { drain: true, ..answer(1, HeartbeatStatus::Lost, None) },
+            &HeartbeatResponse { drain: true, ..response(1, HeartbeatStatus::Lost, None) },
             NOW,
         );
         table.take_due(NOW);

@@ -22,12 +22,12 @@ use crate::support::{Setup, TIMEOUT, TestNode, eventually};
 /// A process that records its orders.
 #[derive(Debug, Default)]
 struct RecordingControl {
-    told: Mutex<Vec<String>>,
+    received: Mutex<Vec<String>>,
 }
 
 impl ProcessControl for RecordingControl {
     fn shut_down(&self) {
-        self.told.lock().unwrap().push("shut down".to_owned());
+        self.received.lock().unwrap().push("shut down".to_owned());
     }
 
     fn settings(&self) -> Vec<Setting> {
@@ -43,7 +43,7 @@ impl ProcessControl for RecordingControl {
         if values.contains_key("listen") {
             return Err(ApiError::invalid("listen", "cannot change while the node runs"));
         }
-        self.told.lock().unwrap().push(format!("{values:?}"));
+        self.received.lock().unwrap().push(format!("{values:?}"));
         Ok(())
     }
 
@@ -66,7 +66,7 @@ async fn a_shutdown_is_answered_and_then_told_to_the_process() {
     let reply = site.post("/admin/shutdown", "").await;
     assert_eq!(reply.status, 202);
     assert_eq!(reply.json(), json!({"status": "shutting_down", "node_id": "n1"}));
-    assert_eq!(*notes.told.lock().unwrap(), ["shut down"]);
+    assert_eq!(*notes.received.lock().unwrap(), ["shut down"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -77,7 +77,7 @@ async fn settings_are_shown_and_changes_go_to_the_process_as_text() {
     assert_eq!(site.get("/admin/config").await.json(), json!({"settings": [setting]}));
     let change = r#"{"hold_ms": 3000, "log": "debug", "listen": null}"#;
     assert_eq!(site.done("/admin/config", change).await, json!({"settings": [setting]}));
-    assert_eq!(*notes.told.lock().unwrap(), [r#"{"hold_ms": "3000", "log": "debug"}"#]);
+    assert_eq!(*notes.received.lock().unwrap(), [r#"{"hold_ms": "3000", "log": "debug"}"#]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -92,7 +92,7 @@ async fn a_change_that_cannot_be_made_names_its_setting() {
         assert_eq!(details["field"], field, "{body}");
     }
     site.post("/admin/config", "3000").await.failed(400, "invalid_argument");
-    assert!(notes.told.lock().unwrap().is_empty(), "nothing was told to the process");
+    assert!(notes.received.lock().unwrap().is_empty(), "nothing was told to the process");
 }
 
 #[tokio::test(flavor = "multi_thread")]

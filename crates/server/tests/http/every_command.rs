@@ -77,11 +77,11 @@ impl EveryCommand {
     /// The commands of the SQS API, of restricted tokens, of older servers, and of a discard in the archive.
     fn direct_commands(&self) -> [Command; 6] {
         let (id, token) = &self.leases[2];
-        let holding = || LeaseRef { job: id.parse().unwrap(), token: Token(*token) };
+        let lease_of = || LeaseRef { job: id.parse().unwrap(), token: Token(*token) };
         let queue = || self.queue.parse().unwrap();
         let job = NewJob { queue: queue(), ..NewJob::plain(self.queue.parse().unwrap()) };
-        let late = LeaseRef { job: job.id.clone(), ..holding() };
-        let signal = Signal { job: holding().job, name: "go".parse().unwrap(), value: "1".into() };
+        let late = LeaseRef { job: job.id.clone(), ..lease_of() };
+        let signal = Signal { job: lease_of().job, name: "go".parse().unwrap(), value: "1".into() };
         // No job has this number, so the command erases nothing.
         let archived =
             ArchivedJob { number: JobNumber(u64::MAX), id: job.id.clone(), parent: None };
@@ -92,11 +92,11 @@ impl EveryCommand {
                 conditions: Conditions::default(),
                 key: None,
             })),
-            Command::SetLease(SetLease { lease: holding(), lease_ms: 600_000 }),
+            Command::SetLease(SetLease { lease: lease_of(), lease_ms: 600_000 }),
             Command::CancelByToken(CancelByToken { lease: late, queue: queue() }),
             Command::SignalWithDigest { signal: Box::new(signal), digest: 7 },
             QueueRestriction(Arc::new([self.queue.parse().unwrap()].into()))
-                .limit(Command::Start(holding())),
+                .limit(Command::Start(lease_of())),
             Command::Operate(Operation {
                 request_id: format!("{}-erase", self.queue).parse().unwrap(),
                 action: Action::EraseArchived(Box::new(erase)),

@@ -53,7 +53,7 @@ async fn fill(site: &TestNode) -> u64 {
     panic!("nothing was refused");
 }
 
-fn holding(job: &Value, more: Value) -> String {
+fn lease_of(job: &Value, more: Value) -> String {
     let Value::Object(mut fields) = more else { panic!("{more}") };
     fields.extend(["work_id", "token"].map(|name| (name.to_owned(), job[name].clone())));
     Value::Object(fields).to_string()
@@ -72,7 +72,7 @@ async fn the_smallest_disk_limits_the_backlog_and_its_room_comes_back() {
         for _ in 0..added {
             let job = site.claim().await;
             assert_eq!(job["payload"].as_str().map(str::len), Some(PAYLOAD_BYTES));
-            site.done("/work/complete", &holding(&job, json!({"result": "ok"}))).await;
+            site.done("/work/complete", &lease_of(&job, json!({"result": "ok"}))).await;
         }
         // Finished jobs stay for a second at least.
         eventually("no disk is short", async || site.handle.shortage().is_none().then_some(()))
@@ -104,21 +104,21 @@ async fn workers_can_end_their_jobs_but_not_fill_the_disk() {
     let then = json!({"then": [{"payload": "x".repeat(PAYLOAD_BYTES)}]});
     let job = loop {
         let job = site.claim().await;
-        let response = site.post("/work/complete", &holding(&job, then.clone())).await;
+        let response = site.post("/work/complete", &lease_of(&job, then.clone())).await;
         if response.status != 200 {
             response.failed(503, "disk_full");
             break job;
         }
     };
     let long = json!({"result": "x".repeat(300)});
-    site.post("/work/complete", &holding(&job, long)).await.failed(503, "disk_full");
-    let beat = site.done("/work/heartbeat", &holding(&job, json!({"progress": "half"}))).await;
+    site.post("/work/complete", &lease_of(&job, long)).await.failed(503, "disk_full");
+    let beat = site.done("/work/heartbeat", &lease_of(&job, json!({"progress": "half"}))).await;
     assert_eq!(beat["items"][0]["status"], "extended", "{beat}");
-    site.done("/work/fail", &holding(&job, json!({"error": "e".repeat(4000), "retry": false})))
+    site.done("/work/fail", &lease_of(&job, json!({"error": "e".repeat(4000), "retry": false})))
         .await;
     let failed = site.job(job["work_id"].as_str().unwrap()).await;
     assert_eq!((&failed["progress"], &failed["error"]), (&Value::Null, &json!("e".repeat(64))));
-    site.done("/work/complete", &holding(&site.claim().await, json!({"result": "ok"}))).await;
+    site.done("/work/complete", &lease_of(&site.claim().await, json!({"result": "ok"}))).await;
     site.done("/queues/default/purge", "{}").await;
     eventually("adds are taken again", async || {
         (site.post("/work/add", "{}").await.status < 300).then_some(())

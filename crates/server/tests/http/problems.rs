@@ -51,7 +51,7 @@ impl Clock for OffsetClock {
 }
 
 /// The troubles with this code, as this node reports them.
-async fn told(site: &TestNode, code: &str) -> Vec<Value> {
+async fn reported_problems(site: &TestNode, code: &str) -> Vec<Value> {
     let status = site.get("/status").await.json();
     let problems = status["troubles"].as_array().expect("it says what is wrong").iter();
     problems.filter(|problem| problem["code"] == code).cloned().collect()
@@ -59,7 +59,7 @@ async fn told(site: &TestNode, code: &str) -> Vec<Value> {
 
 /// The subjects of these troubles.
 async fn subjects(site: &TestNode, code: &str) -> Vec<String> {
-    let problems = told(site, code).await;
+    let problems = reported_problems(site, code).await;
     problems.iter().map(|problem| problem["subject"].as_str().unwrap().to_owned()).collect()
 }
 
@@ -134,7 +134,7 @@ async fn a_leader_that_is_short_of_disk_hands_over_and_no_add_is_refused() {
         eventually("each node names it", async || subjects(site, "disk_short").await == [&*label])
             .await;
         // A node learns of the new leader first, and draws up its budget at its next look at the disk.
-        let severity = async || told(site, "disk_short").await[0]["severity"].clone();
+        let severity = async || reported_problems(site, "disk_short").await[0]["severity"].clone();
         eventually("it is a warning, because it does not lead", async || {
             severity().await == "warning"
         })
@@ -223,7 +223,7 @@ async fn a_job_waits_from_when_it_could_run() {
     site.until_ready().await;
     let run_at_ms = clock.wall_ms() + 2 * HOUR_MS - 60_000;
     site.add(json!({"work_id": "late", "queue": "late", "run_at_ms": run_at_ms})).await;
-    assert_eq!(told(&site, "queue_unattended").await, [] as [Value; 0]);
+    assert_eq!(reported_problems(&site, "queue_unattended").await, [] as [Value; 0]);
     clock.an_hour_passes();
     site.get("/status").await;
     clock.an_hour_passes();
@@ -252,12 +252,16 @@ async fn a_schedule_that_cannot_add_its_job_is_told() {
     site.put("/queues/small", r#"{"max_jobs": 1}"#).await;
     let poll = json!({"every_ms": 3_600_000, "job": {"queue": "small"}}).to_string();
     assert_eq!(site.put("/schedules/poll", &poll).await.status, 201);
-    assert_eq!(told(&site, "schedule_late").await, [] as [Value; 0]);
+    assert_eq!(reported_problems(&site, "schedule_late").await, [] as [Value; 0]);
     clock.an_hour_passes();
     clock.an_hour_passes();
-    eventually("it is late", async || told(&site, "schedule_late").await.len() == 1).await;
+    eventually("it is late", async || reported_problems(&site, "schedule_late").await.len() == 1)
+        .await;
     site.post("/work/cancel", r#"{"work_id": "a"}"#).await;
-    eventually("it has caught up", async || told(&site, "schedule_late").await.is_empty()).await;
+    eventually("it has caught up", async || {
+        reported_problems(&site, "schedule_late").await.is_empty()
+    })
+    .await;
 }
 
 // Situation: a worker got a job an hour ago, and waits for another one in a long poll.
@@ -289,7 +293,7 @@ async fn failed_jobs_and_consecutive_failures_are_reported_until_resolved() {
         let held = site.claim().await;
         site.settle("fail", &held, json!({"retry": false, "error": "<b>no</b> host"})).await;
     }
-    let dead_letters = told(&site, "dead_letters").await;
+    let dead_letters = reported_problems(&site, "dead_letters").await;
     assert_eq!((dead_letters.len(), &dead_letters[0]["subject"]), (1, &json!("mail")));
     assert!(
         dead_letters[0]["text"].as_str().unwrap().starts_with("5 jobs of queue mail"),
@@ -297,14 +301,14 @@ async fn failed_jobs_and_consecutive_failures_are_reported_until_resolved() {
     );
     let remedy = dead_letters[0]["mend"].as_str().unwrap();
     assert!(remedy.contains("`queue retry --queue mail --all`"), "{remedy}");
-    let failing = told(&site, "jobs_failing").await;
+    let failing = reported_problems(&site, "jobs_failing").await;
     assert!(failing[0]["text"].as_str().unwrap().ends_with(": <b>no</b> host"), "{failing:?}");
     let retry = r#"{"queue": "mail", "state": "failed", "limit": 10}"#;
     site.done("/work/retry", retry).await;
-    assert_eq!(told(&site, "dead_letters").await, [] as [Value; 0]);
+    assert_eq!(reported_problems(&site, "dead_letters").await, [] as [Value; 0]);
     let held = site.claim().await;
     site.settle("complete", &held, json!({})).await;
-    assert_eq!(told(&site, "jobs_failing").await, [] as [Value; 0]);
+    assert_eq!(reported_problems(&site, "jobs_failing").await, [] as [Value; 0]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -355,7 +359,9 @@ async fn a_shortage_names_the_job_that_pins_results_until_it_is_cancelled() {
     clock.skip(2_000);
     memory.set(200);
 
-    let problem = eventually("memory is short", async || told(&site, "memory_short").await.pop());
+    let problem = eventually("memory is short", async || {
+        reported_problems(&site, "memory_short").await.pop()
+    });
     let problem = problem.await;
     let named = "Job sum depends on 20 finished jobs with 3.8 MB";
     assert!(problem["text"].as_str().unwrap().contains(named), "{problem}");
@@ -364,7 +370,7 @@ async fn a_shortage_names_the_job_that_pins_results_until_it_is_cancelled() {
     assert!(site.job("large-0").await["result"].is_string(), "a pinned result stays");
 
     site.call("/work/cancel", json!({"work_id": "sum"})).await;
-    assert!(!told(&site, "memory_short").await[0].to_string().contains("sum"));
+    assert!(!reported_problems(&site, "memory_short").await[0].to_string().contains("sum"));
     site.job_when("large-0", "result", Value::Null).await;
 }
 
@@ -379,7 +385,9 @@ async fn a_shortage_names_the_batch_that_keeps_results() {
         site.settle("complete", &site.claim().await, json!({"result": "x".repeat(200_000)})).await;
     }
     memory.set(280);
-    let problem = eventually("memory is short", async || told(&site, "memory_short").await.pop());
+    let problem = eventually("memory is short", async || {
+        reported_problems(&site, "memory_short").await.pop()
+    });
     let named =
         "Job frames waits for its children, and keeps 1.9 MB of results of 10 finished jobs";
     let problem = problem.await;
@@ -403,7 +411,7 @@ async fn jobs_that_wait_for_children_are_no_problem() {
     site.get("/status").await;
     clock.skip(10 * HOUR_MS);
 
-    let has_problem = async || !told(&site, "queue_unattended").await.is_empty();
+    let has_problem = async || !reported_problems(&site, "queue_unattended").await.is_empty();
     eventually("the pending job is reported", has_problem).await;
     let status = site.get("/status").await.json();
     let subjects = status["troubles"].as_array().unwrap().iter().map(|value| &value["subject"]);

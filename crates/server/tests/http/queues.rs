@@ -55,7 +55,7 @@ async fn stays(waiting: &mut TcpStream) -> bool {
     timeout(Duration::from_millis(150), read_reply(waiting)).await.is_err()
 }
 
-async fn answer(waiting: &mut TcpStream) -> Value {
+async fn read_response(waiting: &mut TcpStream) -> Value {
     read_reply(waiting).await.unwrap().json()
 }
 
@@ -245,14 +245,14 @@ async fn a_paused_queue_takes_jobs_and_grants_none_until_it_is_resumed() {
     assert!(stays(&mut waiting).await, "its queue is paused");
     let resumed = site.done("/queues/q/resume", "").await;
     assert_eq!((&resumed["status"], &resumed["queue"]), (&json!("resumed"), &json!("q")));
-    assert_eq!(answer(&mut waiting).await["work"]["work_id"], "b");
+    assert_eq!(read_response(&mut waiting).await["work"]["work_id"], "b");
     // A waiting claim that names no queue is woken too.
     site.done("/queues/q/pause", "").await;
     add_to(&site, "q", "c").await;
     let mut waiting = poll_with(&site, json!({"node_id": "any"})).await;
     assert!(stays(&mut waiting).await, "its queue is paused");
     site.done("/queues/q/resume", "").await;
-    assert_eq!(answer(&mut waiting).await["work"]["work_id"], "c");
+    assert_eq!(read_response(&mut waiting).await["work"]["work_id"], "c");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -429,14 +429,14 @@ async fn max_leased_bounds_what_is_held_at_a_time() {
     let mut waiting = poll(&site, "v", "q").await;
     assert!(stays(&mut waiting).await, "both leases are out");
     site.settle("complete", &work, json!({})).await;
-    let fourth = answer(&mut waiting).await["work"].clone();
+    let fourth = read_response(&mut waiting).await["work"].clone();
     assert_eq!(fourth["work_id"], "d");
     // After a short lease has expired, the job returns to its place, and the next waiting worker gets it.
     site.settle("release", &fourth, json!({})).await;
     let short = r#"{"node_id":"v","queues":["q"],"lease_ms":100}"#;
     assert_eq!(site.done("/work/claim", short).await["work"]["work_id"], "d");
     let mut waiting = poll(&site, "u", "q").await;
-    assert_eq!(answer(&mut waiting).await["work"]["work_id"], "d");
+    assert_eq!(read_response(&mut waiting).await["work"]["work_id"], "d");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -463,7 +463,7 @@ async fn rate_per_second_bounds_the_grants_of_a_second_and_answers_empty() {
     // A waiting claim that names the queue is woken too.
     add_to(&site, "r", "last").await;
     let mut waiting = poll(&site, "v", "r").await;
-    assert_eq!(answer(&mut waiting).await["work"]["queue"], "r");
+    assert_eq!(read_response(&mut waiting).await["work"]["queue"], "r");
     assert!(requested_at.elapsed() >= Duration::from_millis(950), "{:?}", requested_at.elapsed());
 }
 
@@ -564,6 +564,6 @@ async fn every_node_takes_operations_and_shows_what_the_others_did() {
     }
     for (number, (mut parked, work_id, queue)) in waiting.into_iter().enumerate() {
         sites[(number + 2) % 3].done(&format!("/queues/{queue}/resume"), "").await;
-        assert_eq!(answer(&mut parked).await["work"]["work_id"], work_id);
+        assert_eq!(read_response(&mut parked).await["work"]["work_id"], work_id);
     }
 }

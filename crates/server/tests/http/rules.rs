@@ -22,7 +22,7 @@ async fn bodies_and_answers_are_json_in_utf_8() {
 }
 
 /// One example of each call about jobs, queues and workers, in an order in which all succeed.
-async fn answers(site: &TestNode) -> Vec<(String, crate::support::Reply)> {
+async fn responses(site: &TestNode) -> Vec<(String, crate::support::Reply)> {
     site.until_upgraded().await;
     let mut replies = Vec::new();
     let mut send = async |method: &str, path: &str, body: &str| {
@@ -142,7 +142,7 @@ fn is_call(call: &str, documented: &str) -> bool {
 async fn every_answer_carries_its_revision_and_who_gave_it() {
     let site = TestNode::start().await;
     let mut last = 0;
-    for (path, reply) in answers(&site).await {
+    for (path, reply) in responses(&site).await {
         let rev = reply.json()["rev"].as_u64().unwrap_or_else(|| panic!("{path}: {reply:?}"));
         assert!(rev >= last, "{path}: {rev} after {last}");
         last = rev;
@@ -299,7 +299,7 @@ async fn a_follower_takes_every_call_and_neither_redirects_nor_refuses() {
     }
     let follows = |site: &&TestNode| site.handle.status().raft.role == Role::Follower;
     let follower = sites.iter().find(follows).expect("two of three follow");
-    let responses = answers(follower).await;
+    let responses = responses(follower).await;
     for named in documented(follower).await {
         assert!(responses.iter().any(|(call, _)| is_call(call, &named)), "{named} was not called");
     }

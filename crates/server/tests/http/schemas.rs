@@ -88,13 +88,13 @@ async fn checked(site: &TestNode, document: &Value, call: &str, path: &str, body
         Value::Null => &document["components"]["responses"]["Failure"],
         response => response,
     };
-    let answer = reply.json();
+    let body = reply.json();
     let schema = &response["content"]["application/json"]["schema"];
     assert!(schema.is_object(), "{call}: no schema for {}", reply.status);
-    if let Err(fault) = conforms(&answer, schema, document) {
+    if let Err(fault) = conforms(&body, schema, document) {
         panic!("{call} {}: {fault}", reply.status);
     }
-    answer
+    body
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -330,7 +330,7 @@ impl Generator {
                 Command::Add(Add { jobs: self.jobs(most) })
             }
             6..=9 => Command::Claim(self.claim()),
-            10 => Command::Start(self.holding()),
+            10 => Command::Start(self.lease_ref()),
             11 => Command::Heartbeat(self.heartbeat()),
             12 | 13 if self.profile.releases < 10 || self.one_in(10) => {
                 Command::Cancel(Cancel { job: self.id() })
@@ -340,7 +340,7 @@ impl Generator {
     }
 
     fn settle(&mut self) -> Command {
-        let lease = self.holding();
+        let lease = self.lease_ref();
         if self.below(10) < self.profile.releases {
             let delay_ms = if self.one_in(4) { 50 } else { 0 };
             return Command::Release(Release { lease, delay_ms });
@@ -367,7 +367,7 @@ impl Generator {
     /// Often one that was leased lately.
     pub(super) fn id(&mut self) -> JobId {
         if !self.holdings.is_empty() && self.one_in(2) {
-            return self.holding().job;
+            return self.lease_ref().job;
         }
         Self::id_numbered(self.rng.random_range(0..self.profile.ids))
     }
@@ -568,7 +568,7 @@ impl Generator {
     }
 
     /// Mostly one of the last grants; else a token or a job that does not belong.
-    fn holding(&mut self) -> LeaseRef {
+    fn lease_ref(&mut self) -> LeaseRef {
         if self.holdings.is_empty() || self.one_in(30) {
             return LeaseRef { job: self.id(), token: Token(u64::from(self.below(50))) };
         }
@@ -586,7 +586,7 @@ impl Generator {
         let worker = self.one_in(2).then(|| self.worker());
         let beats = 0..=self.below(3);
         let items = beats.map(|_| HeartbeatItem {
-            lease: self.holding(),
+            lease: self.lease_ref(),
             lease_ms: match self.below(4) {
                 0 => Some(1),
                 1 => Some(u64::from(self.below(1_000))),

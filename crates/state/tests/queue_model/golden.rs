@@ -63,10 +63,10 @@ fn full_state() -> State {
         }
     };
     let add = |jobs| Command::Add(Add { jobs });
-    let holding = |name: &str, token| LeaseRef { job: id(name), token: Token(token) };
+    let lease_ref = |name: &str, token| LeaseRef { job: id(name), token: Token(token) };
     apply(1, vec![add(vec![job("buried")]), Command::Cancel(Cancel { job: id("buried") })]);
     apply(200, vec![add(vec![job("failed")]), claim(1)]); // revisions 3 and 4
-    let failed = holding("failed", 4);
+    let failed = lease_ref("failed", 4);
     apply(
         201,
         vec![Command::Fail(Fail { lease: failed, error: Some("no".into()), retry: Retry::Never })],
@@ -74,13 +74,13 @@ fn full_state() -> State {
     apply(202, vec![add(vec![job("completed")]), claim(2)]); // 6 and 7
     let follow_ups =
         vec![NewJob { group: Some(GroupName::parse("group").unwrap()), ..job("running") }];
-    let (completed, result) = (holding("completed", 7), Some(Bytes::from_static(b"[1]")));
+    let (completed, result) = (lease_ref("completed", 7), Some(Bytes::from_static(b"[1]")));
     apply(
         203,
         vec![Command::Complete(Complete { lease: completed, result, follow_ups }), claim(3)],
     ); // 10
     let progress = Some(Bytes::from_static(b"0.5"));
-    let items = vec![HeartbeatItem { lease: holding("running", 10), lease_ms: None, progress }];
+    let items = vec![HeartbeatItem { lease: lease_ref("running", 10), lease_ms: None, progress }];
     apply(204, vec![Command::Heartbeat(Heartbeat { worker: None, items })]);
     let more = vec![
         NewJob { delay: Delay::For(1_000), ..job("delayed") },

@@ -159,7 +159,7 @@ pub(crate) struct Job {
     /// The revision that brought the payload, if the owner of the state stores it.
     pub(crate) payload_rev: Option<u64>,
     /// As it was added: what another add under its id is compared with.
-    pub(crate) asked: NewJob,
+    pub(crate) new_job: NewJob,
     /// Whether a token for some queues added it.
     pub(crate) is_local: bool,
     pub(crate) is_batch: bool,
@@ -295,7 +295,7 @@ pub(crate) struct Grave {
 pub(crate) struct Memory {
     pub(crate) request_id: RequestId,
     pub(crate) action: state::Action,
-    pub(crate) answer: CommandReply,
+    pub(crate) added_reply: CommandReply,
     pub(crate) until: u64,
 }
 
@@ -525,7 +525,7 @@ impl Model {
     /// What was added under this id, and what has become of it, as far as the caller may know.
     fn known(&self, id: &JobId) -> Option<(&NewJob, JobState)> {
         let job = self.jobs.iter().find(|job| job.new.id == *id);
-        job.map(|job| (&job.asked, job.state_seen()))
+        job.map(|job| (&job.new_job, job.state_seen()))
             .or_else(|| self.grave_of(id).map(|grave| (&grave.new, grave.state)))
             .filter(|_| !self.is_hidden(id))
     }

@@ -48,7 +48,7 @@ impl ServerView {
     }
 
     /// Whether it responds.
-    pub(super) fn answers(&self) -> bool {
+    pub(super) fn is_responding(&self) -> bool {
         self.reported().is_some()
     }
 }

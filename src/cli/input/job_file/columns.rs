@@ -185,7 +185,7 @@ fn job_field(name: &str, cell: &str) -> Result<String, String> {
         ));
     }
     let wants_number =
-        JobField::named(name).is_some_and(|field| field.wanted == ExpectedValue::Number);
+        JobField::named(name).is_some_and(|field| field.expected == ExpectedValue::Number);
     // Some programs add `.0` to the whole numbers of a column with empty cells.
     let is_whole =
         cell.strip_suffix(".0").unwrap_or(cell).bytes().all(|byte| byte.is_ascii_digit());

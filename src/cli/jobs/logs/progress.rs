@@ -9,14 +9,14 @@ use crate::cli::output::report::{main_line, readable};
 
 pub(super) struct ProgressOutput {
     tail: Option<usize>,
-    shown: String,
+    printed: String,
     /// How often the running job has had output in its progress.
     sightings: u32,
 }
 
 impl ProgressOutput {
     pub(super) fn new(tail: Option<usize>) -> Self {
-        Self { tail, shown: String::new(), sightings: 0 }
+        Self { tail, printed: String::new(), sightings: 0 }
     }
 
     /// The new lines of a running job. If its worker `may_send_logs`, they get time to arrive, or these lines would be repeated.
@@ -28,8 +28,8 @@ impl ProgressOutput {
     /// The lines that weren't shown yet.
     pub(super) fn rest(&mut self, job: &Job) -> String {
         let output = readable(&output(job));
-        let new = new_lines(&self.shown, &output);
-        self.shown = output;
+        let new = new_lines(&self.printed, &output);
+        self.printed = output;
         let skipped = self.tail.take().map_or(0, |tail| new.lines().count().saturating_sub(tail));
         new.split_inclusive('\n').skip(skipped).collect()
     }

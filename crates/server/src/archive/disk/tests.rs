@@ -82,14 +82,14 @@ fn the_oldest_go_when_there_are_too_many_jobs_or_too_many_bytes() {
 /// A disk that tells its free space only when the test lets it.
 #[derive(Debug)]
 struct BlockingSpace {
-    asked: SyncSender<()>,
-    answers: Mutex<Receiver<u64>>,
+    requests: SyncSender<()>,
+    responses: Mutex<Receiver<u64>>,
 }
 
 impl DiskMeter for BlockingSpace {
     fn free_bytes(&self, _: &Path) -> io::Result<u64> {
-        self.asked.send(()).unwrap();
-        Ok(self.answers.lock().unwrap().recv().unwrap())
+        self.requests.send(()).unwrap();
+        Ok(self.responses.lock().unwrap().recv().unwrap())
     }
 }
 
@@ -100,7 +100,7 @@ fn offers_return_at_once_while_the_writer_hangs_and_what_is_dropped_is_counted()
     let parent = tempfile::tempdir().unwrap();
     let (requested, is_asked) = sync_channel(1_000);
     let (response, responses) = sync_channel(1_000);
-    let space = Arc::new(BlockingSpace { asked: requested, answers: Mutex::new(responses) });
+    let space = Arc::new(BlockingSpace { requests: requested, responses: Mutex::new(responses) });
     let archive = started(Options { space, jobs_max: u64::MAX, ..options(&parent) });
     let job = samples::departed(1);
     archive.offer(samples::offered(job.clone()));

@@ -71,7 +71,7 @@ pub(super) async fn bulk(mut call: Call) -> Result<Reply, Failure> {
     let filter = Filter { restriction: call.restriction(), ..filter_of(&request, work_ids) }
         .retrying(retrying);
 
-    let discards_more = request.deed == BulkVerb::Discard
+    let discards_more = request.verb == BulkVerb::Discard
         && filter.states.iter().any(|state| *state != JobState::Failed);
     let has_archives = request.filter.past.archived.unwrap_or(discards_more);
     if discards_more || has_archives {
@@ -112,7 +112,7 @@ fn filter_of(request: &BulkRequest, ids: Option<Vec<JobId>>) -> Filter {
     };
     let unblocks = filter.only_retried_if_blocked && selects_blocked(&filter);
     if filter.states.is_empty() {
-        filter.states = request.deed.states(request.change.as_ref());
+        filter.states = request.verb.states(request.change.as_ref());
     }
     filter.states.extend(unblocks.then_some(JobState::Blocked));
     filter
@@ -337,7 +337,7 @@ fn bytes_of(change: &JobChange) -> usize {
 
 fn action_of(request: &BulkRequest) -> (BulkAction, BulkStatus) {
     let change = || request.change.clone().map(command::job_change).unwrap_or_default();
-    match request.deed {
+    match request.verb {
         BulkVerb::Retry if request.ignore_dependencies => {
             (BulkAction::RetryIgnoringDependencies, BulkStatus::Retried)
         }

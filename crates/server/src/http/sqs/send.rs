@@ -244,10 +244,15 @@ impl Message {
         ]);
         let id = JobId::parse(&id).expect("a UUID is a name");
         let key = queue.is_fifo().then(|| {
-            let once = deduplication.get_or_insert_with(|| HEXLOWER.encode(&Sha256::digest(&body)));
+            let deduplication_id =
+                deduplication.get_or_insert_with(|| HEXLOWER.encode(&Sha256::digest(&body)));
             let scope =
                 group.as_deref().filter(|_| queue.text("DeduplicationScope") == "messageGroup");
-            hash(&[queue.notes.get(SINCE).unwrap_or_default(), scope.unwrap_or_default(), once])
+            hash(&[
+                queue.notes.get(SINCE).unwrap_or_default(),
+                scope.unwrap_or_default(),
+                deduplication_id,
+            ])
         });
         // Stored FIFO groups have this hash as their name. Under another name, new messages would overtake them.
         let name = group.as_deref().map(|id| {

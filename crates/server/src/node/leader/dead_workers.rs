@@ -91,7 +91,7 @@ impl DeadWorkerReaper {
         if fallen.is_empty() {
             return true;
         }
-        let holding = self.replica.read_machine(|machine| machine.state().sessions());
+        let sessions_with_leases = self.replica.read_machine(|machine| machine.state().sessions());
         let is_fallen = |session: &SessionView| {
             let is_its = |member: &&WorkerMember| {
                 session.worker.as_str() == member.name && session.session == member.session
@@ -100,7 +100,7 @@ impl DeadWorkerReaper {
         };
         let mut deciding = JoinSet::new();
         for SessionView { worker, session, .. } in
-            holding.into_iter().filter(is_fallen).take(DECIDED_MAX)
+            sessions_with_leases.into_iter().filter(is_fallen).take(DECIDED_MAX)
         {
             let this = Arc::clone(self);
             deciding.spawn(async move {

@@ -88,11 +88,11 @@ pub(super) fn with_outcomes(
     batch: Vec<Submission>,
     outcomes: Vec<Outcome>,
 ) -> impl Iterator<Item = (Submission, Vec<Outcome>)> {
-    let expected: usize = batch.iter().map(|submission| submission.commands.commands.len()).sum();
+    let expected: usize = batch.iter().map(|submission| submission.commands.list.len()).sum();
     assert_eq!(outcomes.len(), expected, "an entry answers each of its commands");
     let mut outcomes = outcomes.into_iter();
     batch.into_iter().map(move |submission| {
-        let own = outcomes.by_ref().take(submission.commands.commands.len()).collect();
+        let own = outcomes.by_ref().take(submission.commands.list.len()).collect();
         (submission, own)
     })
 }
@@ -113,7 +113,7 @@ struct SubmissionQueue {
 impl SubmissionQueue {
     fn push(&mut self, submission: Submission) {
         let work = &submission.commands;
-        if !work.commands.is_empty() {
+        if !work.list.is_empty() {
             self.last_command_at = Some(submission.arrived);
         }
 

@@ -31,7 +31,7 @@ async fn forward(routing: Arc<Routing>, batch: Vec<Submission>) {
     let command_batches = batch
         .iter()
         .map(|submission| CommandBatch {
-            commands: submission.commands.commands.to_vec(),
+            commands: submission.commands.list.to_vec(),
             remaining_ms: whole_ms(remaining(submission)),
         })
         .collect();

@@ -69,7 +69,7 @@ impl Proposer {
         };
 
         let commands: Vec<_> =
-            batch.iter().flat_map(|submission| submission.commands.commands.iter()).collect();
+            batch.iter().flat_map(|submission| submission.commands.list.iter()).collect();
         let entry = codec::encode_entry(stamp, commands.iter().copied());
         let last_deadline = batch.iter().map(|submission| submission.deadline).max();
         let result = tokio::select! {

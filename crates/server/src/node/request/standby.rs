@@ -127,9 +127,7 @@ impl StandbyMatcher {
         // Count the due jobs of each kind, in the order in which the kinds first appear.
         let mut kinds = Vec::<(&JobKind, u32)>::new();
         let mut positions = BTreeMap::new();
-        for (kind, jobs) in
-            batch.iter().flat_map(|submission| &submission.commands.commands.due_jobs)
-        {
+        for (kind, jobs) in batch.iter().flat_map(|submission| &submission.commands.list.due_jobs) {
             let position = *positions.entry(kind).or_insert(kinds.len());
             match kinds.get_mut(position) {
                 Some((_, count)) => *count += jobs,

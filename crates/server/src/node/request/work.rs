@@ -46,7 +46,7 @@ const READS_PER_STEP: usize = 50;
 /// Commands that travel together. They are encoded only once, so cloning is cheap.
 #[derive(Debug, Clone)]
 pub(crate) struct EncodedCommands {
-    pub(super) commands: Arc<CommandList>,
+    pub(super) list: Arc<CommandList>,
     /// The total size of the commands.
     pub(crate) bytes: usize,
     /// How many jobs the commands may change or look up.
@@ -83,7 +83,7 @@ impl EncodedCommands {
     /// Work without commands: an entry that only advances the clock.
     pub(crate) fn tick() -> Self {
         Self {
-            commands: Arc::default(),
+            list: Arc::default(),
             bytes: 0,
             steps: 0,
             steps_to_end: 0,
@@ -162,7 +162,7 @@ impl EncodedCommands {
     }
 
     pub(super) fn decoded(&self) -> impl Iterator<Item = Command> {
-        self.commands.iter().map(|command| {
+        self.list.iter().map(|command| {
             codec::decode_command(command).expect("it was encoded or decoded before")
         })
     }
@@ -181,7 +181,7 @@ impl EncodedCommands {
             });
         }
 
-        let permit = admission.admit(self.lane, self.commands.len(), self.bytes)?;
+        let permit = admission.admit(self.lane, self.list.len(), self.bytes)?;
         self.permit = Some(Arc::new(permit));
         Ok(())
     }
@@ -197,7 +197,7 @@ impl EncodedCommands {
         self.has_saves |= demand::may_save(command);
         self.copied_bytes += demand::copied_bytes(command);
         self.schedules.extend(demand::scheduled(command));
-        Arc::make_mut(&mut self.commands).push(command, encoded_bytes);
+        Arc::make_mut(&mut self.list).push(command, encoded_bytes);
     }
 
     /// Whether this work is so large that it yields to all other work.

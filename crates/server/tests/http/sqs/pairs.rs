@@ -188,9 +188,11 @@ async fn a_dead_letter_keeps_its_source_through_changes_and_its_end() {
     for priority in 0..9 {
         server.on_job("change", "parent", json!({"priority": priority})).await;
     }
-    let letter = server.next("dead").await;
-    assert!(letter["Attributes"]["DeadLetterQueueSourceArn"].as_str().unwrap().ends_with(":q"));
-    server.ok("DeleteMessage", "dead", handle(&letter)).await;
+    let dead_letter = server.next("dead").await;
+    assert!(
+        dead_letter["Attributes"]["DeadLetterQueueSourceArn"].as_str().unwrap().ends_with(":q")
+    );
+    server.ok("DeleteMessage", "dead", handle(&dead_letter)).await;
     for child in ["of-the-job", "of-its-tombstone"] {
         assert_eq!(server.site.job("parent").await["dead_letter_of"], "q");
         assert_eq!(server.add(child, after_parent()).await["state"], "failed");

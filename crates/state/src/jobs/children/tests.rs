@@ -59,7 +59,7 @@ fn empty(steps_max: u32) -> Fixture {
 }
 
 /// A state in which a worker holds `a`.
-fn holding() -> (Fixture, Grant) {
+fn with_leased_parent() -> (Fixture, Grant) {
     let mut fixture = empty(600);
     fixture.add(job("a")).unwrap();
     let grant = fixture.claim();
@@ -68,7 +68,7 @@ fn holding() -> (Fixture, Grant) {
 
 /// A state in which `a` waits for the set `c`.
 fn waiting(total: u32) -> Fixture {
-    let (mut fixture, grant) = holding();
+    let (mut fixture, grant) = with_leased_parent();
     fixture.gather(&grant, "c", total);
     fixture
 }
@@ -229,7 +229,7 @@ fn the_wait_ends_with_the_last_child() {
 
 #[test]
 fn pages_skip_known_indexes_and_leave_no_gap() {
-    let (mut fixture, grant) = holding();
+    let (mut fixture, grant) = with_leased_parent();
     assert_eq!(fixture.added(of_holder(&grant, "c", 5, 1..2)), 0);
     for (indexes, added) in [(0..2, 2), (0..2, 2), (3..5, 2), (1..4, 4)] {
         assert_eq!(fixture.added(of_holder(&grant, "c", 5, indexes)), added);
@@ -243,7 +243,7 @@ fn pages_skip_known_indexes_and_leave_no_gap() {
 
 #[test]
 fn a_set_and_a_signal_cannot_share_a_name() {
-    let (mut fixture, grant) = holding();
+    let (mut fixture, grant) = with_leased_parent();
     fixture.run_all([signal("go", "1"), of_holder(&grant, "c", 1, 0..1).into()]);
     assert_eq!(fixture.refusal(of_holder(&grant, "go", 1, 0..1).into()), SavedRefusal::NotASet);
     assert_eq!(fixture.refusal(signal("c", "1")), SavedRefusal::IsSet);
@@ -379,7 +379,7 @@ fn a_dropped_set_cancels_its_unfinished_children_and_frees_the_others() {
         },
     ];
     for drop in drops {
-        let (mut fixture, grant) = holding();
+        let (mut fixture, grant) = with_leased_parent();
         fixture.added(of_holder(&grant, "c", 2, 0..2));
         fixture.succeed("1");
         drop(&mut fixture, &grant);
@@ -439,7 +439,7 @@ fn a_repeated_batch_adds_nothing_while_its_id_is_known() {
     fixture.catch_up(HOUR_MS);
     assert!(fixture.has_no_sets());
     assert_eq!((fixture.added(of_batch(1, 0..1)), fixture.state.totals().total), (1, 0));
-    let (mut fixture, _) = holding();
+    let (mut fixture, _) = with_leased_parent();
     assert!(matches!(fixture.run(of_batch(1, 0..1).into()), Err(Rejection::JobIdConflict { .. })));
 }
 

@@ -22,7 +22,7 @@ impl Generator {
         }
         if self.one_in(3) {
             commands.push(Command::CancelByToken(CancelByToken {
-                lease: self.holding(),
+                lease: self.lease_ref(),
                 queue: self.queue(),
             }));
         }

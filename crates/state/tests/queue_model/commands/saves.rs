@@ -88,7 +88,7 @@ impl Generator {
         let index = self.below(4) as usize;
         let recent = self.waits.iter().nth_back(index).cloned().filter(|_| self.one_in(2));
         let wait = recent.unwrap_or_else(|| {
-            let lease = LeaseRef { job: self.id(), ..self.holding() };
+            let lease = LeaseRef { job: self.id(), ..self.lease_ref() };
             self.new_wait(lease)
         });
         let job = wait.lease.job.clone();

@@ -17,7 +17,7 @@ const TEAMS: [(&[&str], &[&str]); 4] = [
     (&["*"], &["a", "b", "c", "d"]),
 ];
 
-fn reach(team: usize) -> QueueRestriction {
+fn restriction_of(team: usize) -> QueueRestriction {
     let patterns = TEAMS[team].0.iter().map(|pattern| QueuePattern::parse(pattern).unwrap());
     QueueRestriction(Arc::new(patterns.collect()))
 }
@@ -51,7 +51,7 @@ impl Generator {
             let is_repeated =
                 matches!(command, Command::CompleteWithConditions(_) | Command::CompleteUnique(_))
                     && self.one_in(2);
-            let again = is_repeated.then(|| reach(self.team()).limit(command.clone()));
+            let again = is_repeated.then(|| restriction_of(self.team()).limit(command.clone()));
             commands.push(if self.one_in(2) { self.for_a_team(command) } else { command });
             commands.extend(again);
         }
@@ -69,7 +69,11 @@ impl Generator {
 
     /// The worker of this name with a token for all queues, or that of a team.
     pub(super) fn namesake(&mut self, name: &WorkerId) -> WorkerId {
-        if self.one_in(2) { name.plain() } else { reach(self.below(2) as usize).worker(name) }
+        if self.one_in(2) {
+            name.plain()
+        } else {
+            restriction_of(self.below(2) as usize).worker(name)
+        }
     }
 
     fn team(&mut self) -> usize {
@@ -115,7 +119,7 @@ impl Generator {
                 }
             }
         }
-        reach(team).limit(command)
+        restriction_of(team).limit(command)
     }
 
     /// Sometimes a job gets the id of a schedule's run just before that run, and seldom another job gets the other id, too.

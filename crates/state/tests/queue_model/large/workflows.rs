@@ -32,7 +32,7 @@ fn check(rules: &[Rule], calls: impl Iterator<Item = Command>) {
     }
 }
 
-fn holding() -> LeaseRef {
+fn lease_ref() -> LeaseRef {
     LeaseRef { job: id(0), token: Token(2) }
 }
 
@@ -54,7 +54,7 @@ fn outcome(number: usize, bytes: usize) -> Command {
     } else {
         SaveTarget::WorkflowStep(name)
     };
-    Command::Save(Box::new(Save { lease: holding(), target, value: "1".repeat(bytes).into() }))
+    Command::Save(Box::new(Save { lease: lease_ref(), target, value: "1".repeat(bytes).into() }))
 }
 
 fn signal(number: usize, bytes: usize) -> Command {
@@ -73,7 +73,7 @@ fn send(topic: usize, key: usize, bytes: usize) -> Command {
 /// A receive that is named after its topic.
 fn receive(topic: usize) -> Command {
     let wait = Wait {
-        lease: holding(),
+        lease: lease_ref(),
         name: name(topic),
         timeout_ms: 100,
         is_sleep: false,
@@ -102,7 +102,7 @@ fn signals_and_outcomes_have_separate_limits() {
 fn a_started_step_counts_as_one_name() {
     let start = |number| {
         let next = NextCall::Step { name: name(number), max_attempts: None };
-        let proceed = Proceed { lease: holding(), next, report: None, keeps_lease: false };
+        let proceed = Proceed { lease: lease_ref(), next, report: None, keeps_lease: false };
         Command::Proceed(Box::new(proceed))
     };
     let outcomes = [0, 1, 1_000].map(|number| outcome(number, 1));
@@ -152,8 +152,8 @@ fn replace_supersedes_a_job_whose_only_step_awaits_a_retry() {
     let (name, kind) = (name(0), "Declined".into());
     let failure = StepFailure { name, kind, attempt: 1, is_final: false, retry_in_ms: None };
     let target = SaveTarget::StepError(failure);
-    let error = Command::Save(Box::new(Save { lease: holding(), target, value: "1".into() }));
-    let release = Command::Release(Release { lease: holding(), delay_ms: 60_000 });
+    let error = Command::Save(Box::new(Save { lease: lease_ref(), target, value: "1".into() }));
+    let release = Command::Release(Release { lease: lease_ref(), delay_ms: 60_000 });
     let mut commands = [replace(0), claim("a", 1), error, replace(1), release];
     for _ in ["the error comes first", "the add comes first"] {
         super::check(Rule::StepRetriesAreSuperseded, &commands);

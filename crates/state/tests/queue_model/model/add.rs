@@ -138,7 +138,7 @@ impl Model {
             let count: u64 = of_queue().map(|(_, needed)| needed.0).sum();
             let bytes: u64 = of_queue().map(|(_, needed)| needed.1).sum();
             if count > 0 {
-                self.room(queue, count, bytes)?;
+                self.check_headroom(queue, count, bytes)?;
             } else if bytes > 0 {
                 let headroom = self.room_for_bytes(queue, bytes);
                 self.encounter_if(headroom.is_err(), "no room for a payload's growth");
@@ -338,7 +338,7 @@ impl Model {
             number: self.added,
             new: new.clone(),
             payload_rev: self.stored_as(new),
-            asked: self.content(new),
+            new_job: self.content(new),
             is_local: self.restriction.is_some() || self.adds_local_jobs,
             is_batch: false,
             edits: Vec::new(),

@@ -47,9 +47,9 @@ impl Model {
             self.fits(&new.queue, 0, new_size)?;
         }
         if !state.is_terminal() && moves {
-            self.room(&new.queue, 1, new_size)?;
+            self.check_headroom(&new.queue, 1, new_size)?;
         } else if !state.is_terminal() && new_size > size {
-            self.room(&new.queue, 0, new_size - size)?;
+            self.check_headroom(&new.queue, 0, new_size - size)?;
         }
         self.make_change(at, change, by);
         Ok(CommandReply::JobChanged(CallEffect::First))

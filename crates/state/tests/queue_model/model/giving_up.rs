@@ -141,7 +141,7 @@ impl Model {
             (has_group && job.is_local, "dead letter keeps a local group"),
             (has_group && !job.is_local, "dead letter leaves its group"),
             (job.held_to.share.is_some(), "dead letter with a share"),
-            (self.room(&target, 1, 0).is_err(), "moved into a full queue"),
+            (self.check_headroom(&target, 1, 0).is_err(), "moved into a full queue"),
             (self.restriction.is_some(), "moved by a token for some queues"),
         ]);
         self.move_dead_letter(at, target);

@@ -60,7 +60,7 @@ impl Model {
             return None;
         }
         match self.position_of(id).map(|at| &self.jobs[at]) {
-            Some(job) => (!self.is_outdated(job)).then_some(&job.asked),
+            Some(job) => (!self.is_outdated(job)).then_some(&job.new_job),
             None => self.grave_of(id).map(|grave| &grave.new),
         }
     }
@@ -161,7 +161,7 @@ impl Model {
         self.existing(&source)?;
         self.may_move(at, &source, "back")?;
         self.fits(&source, 0, self.jobs[at].new.payload.bytes.len() as u64)?;
-        self.room(&source, 1, self.jobs[at].new.payload.bytes.len() as u64)?;
+        self.check_headroom(&source, 1, self.jobs[at].new.payload.bytes.len() as u64)?;
         Ok((at, state, source))
     }
 

@@ -19,7 +19,7 @@ impl Model {
                 self.encounter("conflict of operations");
                 return Err(Rejection::RequestIdConflict);
             }
-            return Ok(again(memory.answer.clone()));
+            return Ok(again(memory.added_reply.clone()));
         }
         self.check_operator(action)?;
         if let Some(expected) = precondition {
@@ -39,7 +39,7 @@ impl Model {
             _ => self.operator_reach.is_some(),
         };
         let needed = needed + if leaves_reserve { self.limits.operations_max / 10 } else { 0 };
-        let held: u64 = self.memories.iter().map(|memory| weight(&memory.answer)).sum();
+        let held: u64 = self.memories.iter().map(|memory| weight(&memory.added_reply)).sum();
         if held + needed > self.limits.operations_max {
             self.encounter("full memory of operations");
             let oldest = self.memories.iter().map(|memory| memory.until).min();
@@ -52,7 +52,7 @@ impl Model {
         self.memories.push(Memory {
             request_id: request_id.clone(),
             action: action.clone(),
-            answer: reply.clone(),
+            added_reply: reply.clone(),
             until: self.clock + self.limits.operation_retention_ms,
         });
         Ok(reply)

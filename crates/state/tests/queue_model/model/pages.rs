@@ -219,7 +219,7 @@ impl Model {
                 && (!self.follows_9(Rule::LevelsBoundChildren)
                     || has_room
                     || jobs.is_empty() && is_newest && self.follows_9(Rule::NewestParentsContinue));
-            match (self.room(&job.queue, count, bytes), &page.owner) {
+            match (self.check_headroom(&job.queue, count, bytes), &page.owner) {
                 (Ok(()), _) => {}
                 (Err(_), SetOwner::Lease(_)) if is_idle => {
                     self.encounter("parent overfills a queue");
@@ -287,7 +287,8 @@ impl Model {
                 self.remove_outdated(&batch.id);
                 let at = self.add_one(&batch, &Conditions::default(), &page.add.private_queues);
                 let job = &mut self.jobs[at];
-                (job.asked, job.is_batch, job.waiting) = (requested, true, Some(page.name.clone()));
+                (job.new_job, job.is_batch, job.waiting) =
+                    (requested, true, Some(page.name.clone()));
                 Ok(at)
             }
             _ => Ok(parent.unwrap()),

@@ -70,11 +70,11 @@ impl Model {
     ) -> Result<(), Rejection> {
         let record = action.record().expect("only these actions get a precondition");
         let contents = self.contents_of(&record);
-        let wanted = match expected {
+        let expected_version = match expected {
             Precondition::Has(version) => Some(&self.read_versions[&version]),
             Precondition::Absent => None,
         };
-        if contents.as_ref() == wanted || self.ignores(Rule::PreconditionsHold) {
+        if contents.as_ref() == expected_version || self.ignores(Rule::PreconditionsHold) {
             self.encounter("precondition holds");
             return Ok(());
         }

@@ -130,7 +130,12 @@ impl Model {
     }
 
     /// Whether so much more may wait in it.
-    pub(super) fn room(&self, name: &QueueName, jobs: u64, bytes: u64) -> Result<(), Rejection> {
+    pub(super) fn check_headroom(
+        &self,
+        name: &QueueName,
+        jobs: u64,
+        bytes: u64,
+    ) -> Result<(), Rejection> {
         let jobs = self.unfinished_in(name).count() as u64 + jobs;
         match self.settings(name).max_jobs {
             Some(limit) if jobs > limit => Err(full(name, limit, "unfinished jobs")),

@@ -56,7 +56,7 @@ impl Model {
                 return Err(invalid(0, "ignore_dependencies", &reason));
             }
             self.fits(&job.new.queue, 0, job.new.payload.bytes.len() as u64)?;
-            self.room(&job.new.queue, 1, job.new.payload.bytes.len() as u64)?;
+            self.check_headroom(&job.new.queue, 1, job.new.payload.bytes.len() as u64)?;
         }
         Ok(at)
     }
@@ -120,7 +120,7 @@ impl Model {
                 continue;
             }
             bytes += job.new.payload.bytes.len() as u64;
-            if self.room(&retry.queue, chosen.len() as u64 + 1, bytes).is_err() {
+            if self.check_headroom(&retry.queue, chosen.len() as u64 + 1, bytes).is_err() {
                 break;
             }
             chosen.push(job.new.id.clone());

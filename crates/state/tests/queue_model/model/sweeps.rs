@@ -117,7 +117,7 @@ impl Model {
                     (can_run, "retry reaches a child"),
                     (can_run && is_nested, "retry reaches a nested parent"),
                     (
-                        can_run && self.room(&job.new.queue, 1, 0).is_err(),
+                        can_run && self.check_headroom(&job.new.queue, 1, 0).is_err(),
                         "retry overfills a queue",
                     ),
                     (job.is_unsaved, "retry skips a child with unsaved outcomes"),

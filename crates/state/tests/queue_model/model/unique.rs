@@ -16,7 +16,7 @@ pub(super) type Modes = [Option<OnDuplicate>];
 pub(crate) struct Merged {
     pub(crate) new: NewJob,
     pub(super) held_to: Conditions,
-    answer: AddedJob,
+    added_reply: AddedJob,
     pub(super) until: u64,
 }
 
@@ -147,7 +147,7 @@ impl Model {
         new: &NewJob,
         mode: Option<OnDuplicate>,
     ) -> Option<AddedJob> {
-        if let Some(reply) = self.merged_add(&new.id).map(|merged| merged.answer.clone()) {
+        if let Some(reply) = self.merged_add(&new.id).map(|merged| merged.added_reply.clone()) {
             let job = self.position_of(&reply.id).map(|at| &self.jobs[at]);
             let is_older = job.is_some_and(|job| job.used == 0 && job.new.payload != new.payload);
             let replaces = mode == Some(OnDuplicate::Replace);
@@ -186,7 +186,7 @@ impl Model {
         let Some(at) = into else {
             self.remove_outdated(&new.id);
             let at = self.add_one(&new, held_to, private);
-            (self.jobs[at].asked.delay, self.jobs[at].not_before) = (requested.delay, not_before);
+            (self.jobs[at].new_job.delay, self.jobs[at].not_before) = (requested.delay, not_before);
             return reply(&new, self.jobs[at].phase, CallEffect::First);
         };
         if replaces {
@@ -206,7 +206,7 @@ impl Model {
         self.merged.push(Merged {
             new: self.content(requested),
             held_to: held_to.clone(),
-            answer: reply.clone(),
+            added_reply: reply.clone(),
             until: self.clock + self.limits.operation_retention_ms,
         });
         reply
@@ -239,13 +239,13 @@ impl Model {
             (new.tags["unique"].len() > 256, "merged by a long key"),
             (holders.first() != Some(&at), "merged into the newest of several jobs"),
             (holders.last() != Some(&at), "merged into an older job that hasn't started"),
-            (job.new.queue != job.asked.queue, "merged into a job that has moved"),
-            (!job.asked.tags.contains_key("unique"), "merged into a job that got its tag later"),
+            (job.new.queue != job.new_job.queue, "merged into a job that has moved"),
+            (!job.new_job.tags.contains_key("unique"), "merged into a job that got its tag later"),
             (
                 job.used == 0 && !job.attempts.is_empty(),
                 "merged into a job whose attempts don't count",
             ),
-            (self.room(&new.queue, 1, 0).is_err(), "merged in a full queue"),
+            (self.check_headroom(&new.queue, 1, 0).is_err(), "merged in a full queue"),
             (self.restriction.is_some(), "merged with a token for some queues"),
         ]);
     }

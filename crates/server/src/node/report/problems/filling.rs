@@ -142,7 +142,7 @@ impl Growth {
     }
 
     /// Reports a space that won't last long, once jobs have taken half of it or other files have grown for minutes.
-    fn problem(&self, seen: &Observations, code: ProblemCode) -> Option<Problem> {
+    fn problem(&self, observations: &Observations, code: ProblemCode) -> Option<Problem> {
         let is_disk = code == ProblemCode::DiskFilling;
         let of =
             |sample: &Sample| if is_disk { sample.disk.clone() } else { sample.memory.clone() };
@@ -164,7 +164,7 @@ impl Growth {
         let (unfinished, failed) = (self.now.unfinished, self.now.failed);
         let new_unfinished = unfinished.saturating_sub(before.unfinished);
         let new_failed = failed.saturating_sub(before.failed);
-        let most = seen.queues.iter().max_by_key(|entry| {
+        let most = observations.queues.iter().max_by_key(|entry| {
             if new_failed > new_unfinished { entry.1.failed } else { entry.1.pending }
         });
         let most = most.filter(|entry| entry.1.failed + entry.1.pending > 0);
@@ -202,13 +202,13 @@ impl Growth {
 }
 
 /// The warning about a space, unless that is short already.
-pub(super) fn warning(seen: &Observations, code: ProblemCode) -> Option<Problem> {
+pub(super) fn warning(observations: &Observations, code: ProblemCode) -> Option<Problem> {
     let is_disk = code == ProblemCode::DiskFilling;
-    let mut voters = seen.voters.iter();
+    let mut voters = observations.voters.iter();
     let is_short = voters.any(|voter_status| {
         if is_disk { voter_status.disk_lack.is_some() } else { voter_status.memory_lack.is_some() }
     });
-    seen.growth.as_ref().filter(|_| !is_short)?.problem(seen, code)
+    observations.growth.as_ref().filter(|_| !is_short)?.problem(observations, code)
 }
 
 #[cfg(test)]
@@ -220,7 +220,7 @@ mod tests {
 
     /// Samples each minute: the megabytes kept and left, and the unfinished and failed jobs.
     fn problem(code: ProblemCode, minutes: &[[u64; 4]]) -> Option<(String, Severity)> {
-        let (history, start, mut seen) =
+        let (history, start, mut observations) =
             (GrowthHistory::default(), Instant::now(), seen_by("n1", ["n1"]));
         for (minute, [kept, left, unfinished, failed]) in (0..).zip(minutes.iter().copied()) {
             let space = Some(Space {
@@ -240,9 +240,9 @@ mod tests {
                 failed,
                 added: 0,
             };
-            seen.growth = Some(history.record(sample));
+            observations.growth = Some(history.record(sample));
         }
-        warning(&seen, code).map(|problem| (problem.headline, problem.severity))
+        warning(&observations, code).map(|problem| (problem.headline, problem.severity))
     }
 
     #[test]

@@ -12,8 +12,8 @@ use super::{
 const SO: &str =
     "Until that is fixed, the jobs of a dead worker may wait until their leases run out.";
 
-pub(super) fn problems(seen: &Observations) -> Option<Problem> {
-    let (me, problems) = (&seen.me.label, &seen.gossip);
+pub(super) fn problems(observations: &Observations) -> Option<Problem> {
+    let (me, problems) = (&observations.me.label, &observations.gossip);
     let others = names(problems.unreachable_by_udp.iter().map(String::as_str));
     let is_far_off = |voter: &VoterStatus| {
         problems.unreachable_by_udp.contains(&voter.label)
@@ -33,7 +33,7 @@ pub(super) fn problems(seen: &Observations) -> Option<Problem> {
              same `cluster_key_file`, and workers a valid token."
                 .to_owned(),
         )
-    } else if problems.has_stale || seen.voters.iter().any(is_far_off) {
+    } else if problems.has_stale || observations.voters.iter().any(is_far_off) {
         let from = if others.is_empty() { "a worker or a server" } else { &others };
         let seconds = SKEW_MS_MAX / 1000;
         (
@@ -47,7 +47,7 @@ pub(super) fn problems(seen: &Observations) -> Option<Problem> {
     } else if others.is_empty() {
         return None;
     } else {
-        let address = &seen.me.address;
+        let address = &observations.me.address;
         (
             ProblemCode::GossipBlocked,
             format!("{} doesn't reach other voters over UDP", short(me)),
@@ -68,14 +68,19 @@ mod tests {
 
     #[test]
     fn a_clock_that_is_far_off_is_no_closed_port() {
-        let mut seen = seen_by("n1", ["n1", "n2", "n3"]);
-        seen.gossip.has_stale = true;
-        assert!(problems(&seen).unwrap().text.contains("gossip of a worker or a server, because"));
-        seen.gossip =
+        let mut observations = seen_by("n1", ["n1", "n2", "n3"]);
+        observations.gossip.has_stale = true;
+        assert!(
+            problems(&observations)
+                .unwrap()
+                .text
+                .contains("gossip of a worker or a server, because")
+        );
+        observations.gossip =
             GossipProblems { unreachable_by_udp: vec!["n3".into()], ..GossipProblems::default() };
         for (clock_ms, code) in [(-31_000, "clock_off"), (2_000, "gossip_blocked")] {
-            seen.voters[2].clock_ms = Some(clock_ms);
-            assert_eq!(problems(&seen).unwrap().code.as_str(), code);
+            observations.voters[2].clock_ms = Some(clock_ms);
+            assert_eq!(problems(&observations).unwrap().code.as_str(), code);
         }
     }
 

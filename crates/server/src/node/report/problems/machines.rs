@@ -17,40 +17,40 @@ const APART_MS: u64 = 1_000;
 /// small because results that have just arrived are in the log's cache and in snapshots, too.
 const PINNED_PART: u64 = 16;
 
-pub(super) fn problems(seen: &Observations) -> Vec<Problem> {
-    let disks = seen.voters.iter().filter_map(|voter| disk(seen, voter));
-    let clocks = seen.voters.iter().filter_map(clock);
+pub(super) fn problems(observations: &Observations) -> Vec<Problem> {
+    let disks = observations.voters.iter().filter_map(|voter| disk(observations, voter));
+    let clocks = observations.voters.iter().filter_map(clock);
     let clocks: Vec<_> = clocks.collect();
-    let apart = if clocks.is_empty() { clocks_apart(seen) } else { None };
-    let alone = log(seen)
+    let apart = if clocks.is_empty() { clocks_apart(observations) } else { None };
+    let alone = log(observations)
         .into_iter()
-        .chain(slow_disks(seen))
-        .chain(archive(seen))
+        .chain(slow_disks(observations))
+        .chain(archive(observations))
         .chain(apart)
-        .chain(dns(seen))
-        .chain(damaged_payloads(seen));
-    let memory = seen.voters.iter().filter_map(|voter| memory(seen, voter));
+        .chain(dns(observations))
+        .chain(damaged_payloads(observations));
+    let memory = observations.voters.iter().filter_map(|voter| memory(observations, voter));
     disks.chain(memory).chain(clocks).chain(alone).collect()
 }
 
-fn log(seen: &Observations) -> Option<Problem> {
-    let failure = seen.failure.as_ref()?;
-    let me = &seen.me.label;
+fn log(observations: &Observations) -> Option<Problem> {
+    let failure = observations.failure.as_ref()?;
+    let me = &observations.me.label;
     let text = format!("{me} has stopped because it can't write its log: {failure}.");
     let remedy = format!("Check the disk of {me}, then start {me} again.");
     let headline = format!("{} can't write its log", short(me));
     Some(Problem::new(ProblemCode::LogFailed, Severity::Critical, me, &headline, text, remedy))
 }
 
-fn disk(seen: &Observations, voter: &VoterStatus) -> Option<Problem> {
+fn disk(observations: &Observations, voter: &VoterStatus) -> Option<Problem> {
     let (shortage, is_counted) = voter.disk_lack.as_ref()?;
     let label = &voter.label;
     let has_room = |other: &VoterStatus| {
         other.report.and_then(|report| report.has_disk_headroom()) == Some(true)
     };
-    let hands_over = seen.leader.as_ref() == Some(label)
+    let hands_over = observations.leader.as_ref() == Some(label)
         && shortage.disk_space.is_crowded()
-        && seen.voters.iter().any(has_room);
+        && observations.voters.iter().any(has_room);
     let so = match shortage.pressure {
         _ if !is_counted => {
             "The others go on without it, and it falls behind when the disk is full."
@@ -72,13 +72,13 @@ fn disk(seen: &Observations, voter: &VoterStatus) -> Option<Problem> {
         format!("{} has no room for more data", short(label))
     };
     // The disk must hold three snapshots, in which an id takes twice its memory.
-    let remedy = match seen.dominant_id_bytes.map(|bytes| 6 * bytes) {
-        _ if seen.leader.is_none() => shortage.local_remedy(),
+    let remedy = match observations.dominant_id_bytes.map(|bytes| 6 * bytes) {
+        _ if observations.leader.is_none() => shortage.local_remedy(),
         Some(bytes) if bytes > shortage.disk_space.total_bytes / 3 => {
             format!("{FORGET_IDS}, or enlarge the disk.")
         }
         _ if shortage.disk_space.is_crowded() => shortage.remedy(),
-        _ => with_failed_jobs(seen, shortage.remedy()),
+        _ => with_failed_jobs(observations, shortage.remedy()),
     };
     let problem = Problem::new(ProblemCode::DiskShort, severity, label, &headline, text, remedy);
     let is_cause = |pins: &&PinnedJobs| {
@@ -86,21 +86,24 @@ fn disk(seen: &Observations, voter: &VoterStatus) -> Option<Problem> {
         needed_bytes > shortage.disk_space.total_bytes / PINNED_PART
             && !shortage.disk_space.is_crowded()
     };
-    Some(match seen.pins.as_ref().filter(is_cause).filter(|_| seen.leader.is_some()) {
-        Some(pins) => {
-            let way_out = format!("Give {label} more disk space");
-            with_pins(problem, pins, pins.bytes(), &way_out)
-        }
-        None => problem,
-    })
+    Some(
+        match observations.pins.as_ref().filter(is_cause).filter(|_| observations.leader.is_some())
+        {
+            Some(pins) => {
+                let way_out = format!("Give {label} more disk space");
+                with_pins(problem, pins, pins.bytes(), &way_out)
+            }
+            None => problem,
+        },
+    )
 }
 
 /// Puts a discard before the usual remedy if failed jobs outnumber unfinished jobs. Neither workers nor a purge remove them.
-fn with_failed_jobs(seen: &Observations, remedy: String) -> String {
-    let failed: u64 = seen.queues.iter().map(|(_, queue)| queue.failed).sum();
-    let unfinished: u64 = seen.queues.iter().map(|(_, queue)| queue.unfinished).sum();
-    let largest = seen.queues.iter().max_by_key(|(_, queue)| queue.failed);
-    let is_cause = failed > unfinished && seen.dominant_id_bytes.is_none();
+fn with_failed_jobs(observations: &Observations, remedy: String) -> String {
+    let failed: u64 = observations.queues.iter().map(|(_, queue)| queue.failed).sum();
+    let unfinished: u64 = observations.queues.iter().map(|(_, queue)| queue.unfinished).sum();
+    let largest = observations.queues.iter().max_by_key(|(_, queue)| queue.failed);
+    let is_cause = failed > unfinished && observations.dominant_id_bytes.is_none();
     let Some((name, _)) = largest.filter(|_| is_cause) else { return remedy };
 
     let discard = RemedyCommand::new("discard").option("--queue", name).flag("--all");
@@ -132,8 +135,8 @@ fn with_pins(problem: Problem, pins: &PinnedJobs, pinned_bytes: u64, way_out: &s
     Problem { text, remedy, ..problem }
 }
 
-fn damaged_payloads(seen: &Observations) -> Option<Problem> {
-    let ((count, jobs), me) = (&seen.unrepaired, &seen.me.label);
+fn damaged_payloads(observations: &Observations) -> Option<Problem> {
+    let ((count, jobs), me) = (&observations.unrepaired, &observations.me.label);
     let first = jobs.first()?.as_str();
     let more = match count - jobs.len() {
         0 => String::new(),
@@ -154,7 +157,7 @@ fn damaged_payloads(seen: &Observations) -> Option<Problem> {
         "{payloads} damaged on {me}, and no voter that answers has a good copy. Such a job can't run, and {me} can make no \
          backup and no copy for another server."
     );
-    let otherwise = if seen.leader.is_some() {
+    let otherwise = if observations.leader.is_some() {
         format!(
             "give each job its payload again ({}), or discard it once it has failed ({}). Until then, \
              `queue backup --skip-damaged FILE` saves the other jobs",
@@ -162,45 +165,48 @@ fn damaged_payloads(seen: &Observations) -> Option<Problem> {
             RemedyCommand::on("discard", first)
         )
     } else {
-        format!("save the other jobs with {}", stale_backup(seen))
+        format!("save the other jobs with {}", stale_backup(observations))
     };
     let remedy = format!("Start the voters that are down. Or {otherwise}. Check the disk of {me}.");
     Some(Problem::new(ProblemCode::PayloadDamaged, Severity::Critical, me, &headline, text, remedy))
 }
 
-fn memory(seen: &Observations, voter: &VoterStatus) -> Option<Problem> {
-    let is_only_voter = seen.voters.len() == 1;
+fn memory(observations: &Observations, voter: &VoterStatus) -> Option<Problem> {
+    let is_only_voter = observations.voters.len() == 1;
     let shortage = MemoryShortage::from_voter(
         &voter.label,
         voter.memory_lack?,
         is_only_voter,
-        seen.dominant_id_bytes,
+        observations.dominant_id_bytes,
     );
     let text = format!("{shortage}, so new jobs are refused.");
     let (code, severity) = (ProblemCode::MemoryShort, Severity::Critical);
     let headline = format!("{} is short of memory, so new jobs are refused", short(&voter.label));
-    let remedy = if seen.leader.is_some() {
-        with_failed_jobs(seen, shortage.remedy())
+    let remedy = if observations.leader.is_some() {
+        with_failed_jobs(observations, shortage.remedy())
     } else {
         format!("Give {} more memory.", voter.label)
     };
     let problem = Problem::new(code, severity, &voter.label, &headline, text, remedy);
     let is_cause = |pins: &&PinnedJobs| pins.memory_bytes > shortage.used_bytes / PINNED_PART;
-    Some(match seen.pins.as_ref().filter(is_cause).filter(|_| seen.leader.is_some()) {
-        Some(pins) => {
-            let way_out = format!("Give {} more memory (`memory_max_bytes`)", voter.label);
-            with_pins(problem, pins, pins.memory_bytes, &way_out)
-        }
-        None => problem,
-    })
+    Some(
+        match observations.pins.as_ref().filter(is_cause).filter(|_| observations.leader.is_some())
+        {
+            Some(pins) => {
+                let way_out = format!("Give {} more memory (`memory_max_bytes`)", voter.label);
+                with_pins(problem, pins, pins.memory_bytes, &way_out)
+            }
+            None => problem,
+        },
+    )
 }
 
 /// Reports slow disks together, because their number matters: an entry needs the disks of a majority.
-fn slow_disks(seen: &Observations) -> Option<Problem> {
-    let slow = || seen.voters.iter().filter(|voter| voter.slow_sync_ms.is_some());
+fn slow_disks(observations: &Observations) -> Option<Problem> {
+    let slow = || observations.voters.iter().filter(|voter| voter.slow_sync_ms.is_some());
     let worst_ms = slow().filter_map(|voter| voter.slow_sync_ms).max()?;
     let labels = names(slow().map(|voter| voter.label.as_str()));
-    let spared = (seen.voters.len() - 1) / 2;
+    let spared = (observations.voters.len() - 1) / 2;
     let (severity, so) = if slow().count() > spared {
         (Severity::Critical, "Every change waits for a slow disk.")
     } else {
@@ -236,20 +242,21 @@ fn clock(voter: &VoterStatus) -> Option<Problem> {
 }
 
 /// Without a majority for either clock, nobody can tell which is wrong.
-fn clocks_apart(seen: &Observations) -> Option<Problem> {
-    let clocks = seen.voters.iter().filter_map(|voter| voter.clock_ms.map(|ms| (voter, ms)));
+fn clocks_apart(observations: &Observations) -> Option<Problem> {
+    let clocks =
+        observations.voters.iter().filter_map(|voter| voter.clock_ms.map(|ms| (voter, ms)));
     let (off, agreeing): (Vec<_>, Vec<_>) = clocks
         .filter(|(voter, _)| !voter.is_me)
         .partition(|(_, offset_ms)| offset_ms.unsigned_abs() > APART_MS);
     let &(other, offset_ms) = off.first()?;
-    if 2 * (agreeing.len() + 1) > seen.voters.len() {
+    if 2 * (agreeing.len() + 1) > observations.voters.len() {
         return None;
     }
 
     let between = describe_offset(offset_ms.unsigned_abs());
     let text = format!(
         "The wall clocks of {} and {} differ by {between}. Until a majority agrees, schedules and delayed jobs may be late.",
-        seen.me.label, other.label
+        observations.me.label, other.label
     );
     let remedy = "Correct the wrong clock and synchronize all machines (NTP).".to_owned();
     let headline = format!("The clocks of two voters differ by {between}");
@@ -261,9 +268,9 @@ fn describe_offset(ms: u64) -> String {
 }
 
 /// Reports the servers together, because they usually share a resolver.
-fn dns(seen: &Observations) -> Option<Problem> {
-    let (first, lookup) = seen.dns.first()?;
-    let labels = names(seen.dns.iter().map(|(label, _)| label.as_str()));
+fn dns(observations: &Observations) -> Option<Problem> {
+    let (first, lookup) = observations.dns.first()?;
+    let labels = names(observations.dns.iter().map(|(label, _)| label.as_str()));
     let host = lookup.name.rsplit_once(':').map_or(lookup.name.as_str(), |(host, _)| host);
     let example = match &lookup.error {
         Some(error) => format!("{first} can't resolve {host} ({})", quoted(error)),
@@ -277,7 +284,7 @@ fn dns(seen: &Observations) -> Option<Problem> {
         "Check the DNS servers in /etc/resolv.conf of {labels}, and the record of {host}. Until then, don't move a server to \
          another IP address."
     );
-    let (subject, location) = match seen.dns.len() {
+    let (subject, location) = match observations.dns.len() {
         1 => (first.as_str(), short(first)),
         servers => ("", format!("{servers} servers")),
     };
@@ -286,10 +293,10 @@ fn dns(seen: &Observations) -> Option<Problem> {
 }
 
 /// Reports the archive only after an error, not when it is turned off or still being opened.
-fn archive(seen: &Observations) -> Option<Problem> {
-    let status = &seen.archive;
+fn archive(observations: &Observations) -> Option<Problem> {
+    let status = &observations.archive;
     let is_fault = !status.is_available && status.detail.starts_with("the archive is off");
-    let me = &seen.me.label;
+    let me = &observations.me.label;
     let text = format!(
         "{me} no longer archives finished jobs: {}. Nothing else depends on the archive.",
         status.detail
@@ -311,20 +318,20 @@ mod tests {
         samples::queue,
     };
 
-    fn texts(seen: &Observations) -> Vec<(Severity, String)> {
-        problems(seen).into_iter().map(|problem| (problem.severity, problem.text)).collect()
+    fn texts(observations: &Observations) -> Vec<(Severity, String)> {
+        problems(observations).into_iter().map(|problem| (problem.severity, problem.text)).collect()
     }
 
     /// The first voter leads. Each has a reserve of 300 MB, and this much free beside its own files of 100 MB.
     fn with_free(free_mb: [u64; 3], counted: usize) -> Observations {
-        let mut seen = seen_by("n1", ["n1", "n2", "n3"]);
+        let mut observations = seen_by("n1", ["n1", "n2", "n3"]);
         let state = DiskFootprint {
             reserved_bytes: 0,
             drained_bytes: 0,
             snapshot_bytes: 0,
             payload_bytes: 100 << 20,
         };
-        for (number, (voter, free_mb)) in seen.voters.iter_mut().zip(free_mb).enumerate() {
+        for (number, (voter, free_mb)) in observations.voters.iter_mut().zip(free_mb).enumerate() {
             let (free_bytes, total_bytes) = (free_mb << 20, (free_mb + 100) << 20);
             let disk_space = VoterDiskSpace {
                 free_bytes,
@@ -342,7 +349,7 @@ mod tests {
             voter.disk_lack = DiskShortage::from_voter(&voter.label, disk_space, state)
                 .map(|lack| (lack, number == counted));
         }
-        seen
+        observations
     }
 
     #[test]
@@ -361,7 +368,7 @@ mod tests {
 
     #[test]
     fn a_voter_short_of_memory_is_named_with_the_ways_out() {
-        let mut seen = seen_by("n1", ["n1", "n2", "n3"]);
+        let mut observations = seen_by("n1", ["n1", "n2", "n3"]);
         let (used_bytes, max_bytes) = (512 << 20, 490 << 20);
         let lack = LowMemory {
             used_bytes,
@@ -369,8 +376,8 @@ mod tests {
             available_bytes: None,
             severity: MemorySeverity::Short,
         };
-        seen.voters[1].memory_lack = Some(lack);
-        let [problem] = &problems(&seen)[..] else { panic!("one") };
+        observations.voters[1].memory_lack = Some(lack);
+        let [problem] = &problems(&observations)[..] else { panic!("one") };
         let expected = "n2 uses 512 MB of memory and may use 490 MB, so new jobs are refused.";
         assert_eq!((problem.severity, problem.text.as_str()), (Severity::Critical, expected));
         assert!(problem.remedy.contains("`queue remove-voter n2`"), "{}", problem.remedy);
@@ -383,8 +390,8 @@ mod tests {
 
     #[test]
     fn a_shortage_advises_a_discard_only_if_most_jobs_have_failed() {
-        let mut seen = seen_by("n1", ["n1"]);
-        seen.voters[0].memory_lack = Some(LowMemory {
+        let mut observations = seen_by("n1", ["n1"]);
+        observations.voters[0].memory_lack = Some(LowMemory {
             used_bytes: 512 << 20,
             max_bytes: 490 << 20,
             available_bytes: None,
@@ -392,8 +399,8 @@ mod tests {
         });
         for (failed, is_advised) in [(10, false), (11, true)] {
             let activity = QueueActivity { failed, unfinished: 10, ..QueueActivity::default() };
-            seen.queues = vec![(queue("mail"), activity)];
-            let [problem] = &problems(&seen)[..] else { panic!("one") };
+            observations.queues = vec![(queue("mail"), activity)];
+            let [problem] = &problems(&observations)[..] else { panic!("one") };
             let names_discard = problem.remedy.contains("`queue discard --queue mail --all`");
             assert_eq!(names_discard, is_advised, "{}", problem.remedy);
         }
@@ -401,8 +408,8 @@ mod tests {
 
     #[test]
     fn a_shortage_names_a_job_only_if_it_pins_a_large_part() {
-        let mut seen = with_free([2_000, 380, 2_000], 1);
-        seen.voters[2].memory_lack = Some(LowMemory {
+        let mut observations = with_free([2_000, 380, 2_000], 1);
+        observations.voters[2].memory_lack = Some(LowMemory {
             used_bytes: 160 << 20,
             max_bytes: 120 << 20,
             available_bytes: None,
@@ -411,7 +418,7 @@ mod tests {
         let mut named_by = |memory_mb: u64, stored_mb: u64| {
             let (memory_bytes, stored_bytes) = (memory_mb << 20, stored_mb << 20);
             let dependent = JobId::parse("-sum").unwrap();
-            seen.pins = Some(PinnedJobs {
+            observations.pins = Some(PinnedJobs {
                 dependent,
                 are_children: false,
                 has_failed: false,
@@ -419,7 +426,7 @@ mod tests {
                 memory_bytes,
                 stored_bytes,
             });
-            let problems = problems(&seen).into_iter();
+            let problems = problems(&observations).into_iter();
             let naming =
                 problems.filter(|problem| problem.remedy.contains("`queue cancel -- -sum`"));
             naming.map(|problem| problem.code).collect::<Vec<_>>()
@@ -431,14 +438,14 @@ mod tests {
 
     #[test]
     fn slow_disks_are_critical_once_no_majority_is_fast() {
-        let mut seen = seen_by("n1", ["n1", "n2", "n3"]);
-        seen.voters[1].slow_sync_ms = Some(450);
+        let mut observations = seen_by("n1", ["n1", "n2", "n3"]);
+        observations.voters[1].slow_sync_ms = Some(450);
         let expected = "Syncing the log takes up to 450 ms on n2. With more slow disks, every change will wait for them.";
-        assert_eq!(texts(&seen), [(Severity::Warning, expected.to_owned())]);
-        seen.voters[2].slow_sync_ms = Some(900);
+        assert_eq!(texts(&observations), [(Severity::Warning, expected.to_owned())]);
+        observations.voters[2].slow_sync_ms = Some(900);
         let expected =
             "Syncing the log takes up to 900 ms on n2 and n3. Every change waits for a slow disk.";
-        assert_eq!(texts(&seen), [(Severity::Critical, expected.to_owned())]);
+        assert_eq!(texts(&observations), [(Severity::Critical, expected.to_owned())]);
         let alone = &mut seen_by("n1", ["n1"]);
         alone.voters[0].slow_sync_ms = Some(450);
         assert_eq!(texts(alone)[0].0, Severity::Critical);
@@ -446,14 +453,14 @@ mod tests {
 
     #[test]
     fn a_wrong_clock_is_named() {
-        let mut seen = seen_by("n1", ["n1", "n2", "n3"]);
-        seen.voters[1].report = Some(VoterDiskAndClock {
+        let mut observations = seen_by("n1", ["n1", "n2", "n3"]);
+        observations.voters[1].report = Some(VoterDiskAndClock {
             ahead_ms: Some(-61_000),
             is_aside: true,
             ..VoterDiskAndClock::default()
         });
         let expected = "The wall clock of n2 is 61 s behind the other voters', so n2 doesn't lead.";
-        assert_eq!(texts(&seen), [(Severity::Warning, expected.to_owned())]);
+        assert_eq!(texts(&observations), [(Severity::Warning, expected.to_owned())]);
         let mut two = seen_by("n1", ["n1", "n2"]);
         two.voters[1].clock_ms = Some(1_000);
         assert_eq!(texts(&two), []);
@@ -471,12 +478,12 @@ mod tests {
             let (name, error) = ("n1.example:8771".to_owned(), error.map(str::to_owned));
             (label.to_owned(), raft::LookupStatus { name, took_ms: 600, error })
         };
-        let mut seen = seen_by("n1", ["n1", "n2", "n3"]);
-        seen.dns = vec![of("n3", None)];
-        let [(Severity::Warning, text)] = &texts(&seen)[..] else { panic!("one warning") };
+        let mut observations = seen_by("n1", ["n1", "n2", "n3"]);
+        observations.dns = vec![of("n3", None)];
+        let [(Severity::Warning, text)] = &texts(&observations)[..] else { panic!("one warning") };
         assert!(text.contains("on n3: n3 needs 600 ms to resolve n1.example. "), "{text}");
-        seen.dns.insert(0, of("n2", Some("try again")));
-        let [(Severity::Warning, text)] = &texts(&seen)[..] else { panic!("one warning") };
+        observations.dns.insert(0, of("n2", Some("try again")));
+        let [(Severity::Warning, text)] = &texts(&observations)[..] else { panic!("one warning") };
         assert!(text.contains("on n2 and n3: n2 can't resolve n1.example (try again)"), "{text}");
     }
 

@@ -15,8 +15,13 @@ const EXTRA_BYTES: u64 = 4 << 20;
 /// The most queues that are reported.
 const NAMED_MAX: usize = 5;
 
-pub(super) fn problems(seen: &Observations) -> Vec<Problem> {
-    seen.queues.iter().filter_map(|(name, queue)| overfull(name, queue)).take(NAMED_MAX).collect()
+pub(super) fn problems(observations: &Observations) -> Vec<Problem> {
+    observations
+        .queues
+        .iter()
+        .filter_map(|(name, queue)| overfull(name, queue))
+        .take(NAMED_MAX)
+        .collect()
 }
 
 fn overfull(name: &QueueName, queue: &QueueActivity) -> Option<Problem> {

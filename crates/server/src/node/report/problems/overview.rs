@@ -29,14 +29,16 @@ pub struct Overview {
 impl Overview {
     pub(in crate::node) fn new(node: &Node, onsets: &ProblemStartTimes) -> Self {
         node.queues.maybe_check();
-        let seen = Observations::new(node, &onsets.history);
-        let problems = onsets.problems(&seen);
-        let failed = || seen.queues.iter().map(|entry| entry.1.failed).filter(|failed| *failed > 0);
+        let observations = Observations::new(node, &onsets.history);
+        let problems = onsets.problems(&observations);
+        let failed =
+            || observations.queues.iter().map(|entry| entry.1.failed).filter(|failed| *failed > 0);
         let (jobs, queues) = (failed().sum::<u64>(), failed().count());
         let all_failed =
             (queues > 1).then(|| format!("{jobs} jobs of {queues} queues have failed"));
-        let summary = format!("{}. {}.", voters(&seen), leader(&seen));
-        Self { headline: without_problems(&seen), summary, problems, all_failed }.with([], seen.now)
+        let summary = format!("{}. {}.", voters(&observations), leader(&observations));
+        Self { headline: without_problems(&observations), summary, problems, all_failed }
+            .with([], observations.now)
     }
 
     /// The problems with jobs, as if these were the only queues. The whole overview names only the worst few.
@@ -45,11 +47,11 @@ impl Overview {
         onsets: &ProblemStartTimes,
         is_wanted: impl Fn(&QueueName) -> bool,
     ) -> Vec<Problem> {
-        let mut seen = Observations::new(node, &onsets.history);
-        seen.queues.retain(|(name, _)| is_wanted(name));
-        seen.failing.retain(|(name, _)| is_wanted(name));
-        seen.missing_tasks.retain(|(name, _)| is_wanted(name));
-        in_order(work::problems(&seen), seen.now)
+        let mut observations = Observations::new(node, &onsets.history);
+        observations.queues.retain(|(name, _)| is_wanted(name));
+        observations.failing.retain(|(name, _)| is_wanted(name));
+        observations.missing_tasks.retain(|(name, _)| is_wanted(name));
+        in_order(work::problems(&observations), observations.now)
     }
 
     /// Adds problems that only the server around the node knows.
@@ -67,17 +69,17 @@ impl Overview {
 }
 
 /// A silent voter only becomes a problem after a while, so that a restart raises no alarm. Until then, not all is well either.
-fn without_problems(seen: &Observations) -> String {
-    let silent = seen.voters.iter().find(|voter| voter.is_silent);
+fn without_problems(observations: &Observations) -> String {
+    let silent = observations.voters.iter().find(|voter| voter.is_silent);
     silent.map_or("All is well".to_owned(), |voter| {
         format!("Work goes on without {}", short(&voter.label))
     })
 }
 
-fn voters(seen: &Observations) -> String {
-    let voters = count(seen.voters.len() as u64, "voter");
-    let alive = seen.voters.iter().filter(|voter| !voter.is_silent).count();
-    match seen.voters.len() {
+fn voters(observations: &Observations) -> String {
+    let voters = count(observations.voters.len() as u64, "voter");
+    let alive = observations.voters.iter().filter(|voter| !voter.is_silent).count();
+    match observations.voters.len() {
         0 => "No voters yet".to_owned(),
         all if alive < all => format!("{alive} of {voters} alive"),
         1 => format!("{voters}, alive"),
@@ -85,15 +87,17 @@ fn voters(seen: &Observations) -> String {
     }
 }
 
-fn leader(seen: &Observations) -> String {
-    let Some(leader) = &seen.leader else { return "There is no leader".to_owned() };
+fn leader(observations: &Observations) -> String {
+    let Some(leader) = &observations.leader else { return "There is no leader".to_owned() };
     let name = short(leader);
-    let Some(change) = seen.changes.first().filter(|change| change.leader == *leader) else {
+    let Some(change) = observations.changes.first().filter(|change| change.leader == *leader)
+    else {
         return format!("{name} leads");
     };
-    let led = span(Duration::from_millis(seen.now.0.saturating_sub(change.at_ms).max(1_000)));
+    let led =
+        span(Duration::from_millis(observations.now.0.saturating_sub(change.at_ms).max(1_000)));
     // The first leader that a node sees may have led long before the node started.
-    let is_older = change.cause == LeaderChangeCause::Start && *leader != seen.me.label;
+    let is_older = change.cause == LeaderChangeCause::Start && *leader != observations.me.label;
     format!("{name} has led for {}{led}", if is_older { "at least " } else { "" })
 }
 
@@ -104,21 +108,25 @@ mod tests {
 
     #[test]
     fn silent_voters_are_not_counted_as_alive() {
-        let mut seen = seen_by("n1", ["n1", "n2", "n3"]);
-        assert_eq!(voters(&seen), "3 voters, all alive");
-        assert_eq!(without_problems(&seen), "All is well");
-        seen.voters[2].is_silent = true;
-        assert_eq!(voters(&seen), "2 of 3 voters alive");
-        assert_eq!(without_problems(&seen), "Work goes on without n3");
+        let mut observations = seen_by("n1", ["n1", "n2", "n3"]);
+        assert_eq!(voters(&observations), "3 voters, all alive");
+        assert_eq!(without_problems(&observations), "All is well");
+        observations.voters[2].is_silent = true;
+        assert_eq!(voters(&observations), "2 of 3 voters alive");
+        assert_eq!(without_problems(&observations), "Work goes on without n3");
     }
 
     #[test]
     fn the_first_leader_may_have_led_for_longer() {
         let describe = |cause| {
-            let seen = seen_by("n1", ["n1", "n2", "n3"]);
-            let (leader, at_ms) = ("n2".to_owned(), seen.now.0 - 900_000);
+            let observations = seen_by("n1", ["n1", "n2", "n3"]);
+            let (leader, at_ms) = ("n2".to_owned(), observations.now.0 - 900_000);
             let change = LeaderChange { term: 2, leader: leader.clone(), at_ms, gap_ms: 0, cause };
-            super::leader(&Observations { leader: Some(leader), changes: vec![change], ..seen })
+            super::leader(&Observations {
+                leader: Some(leader),
+                changes: vec![change],
+                ..observations
+            })
         };
         assert_eq!(describe(LeaderChangeCause::Crash), "n2 has led for 15 min");
         assert_eq!(describe(LeaderChangeCause::Start), "n2 has led for at least 15 min");

@@ -194,18 +194,23 @@ pub(super) fn in_order(mut problems: Vec<Problem>, now: WallMs) -> Vec<Problem> 
 }
 
 /// All current problems, the most severe first.
-pub(super) fn problems(seen: &Observations) -> Vec<Problem> {
-    let mut problems = work::problems(seen);
-    problems.extend(tokens::problems(seen));
-    problems.extend(retention::problems(seen));
-    problems.extend(super::filling::warning(seen, ProblemCode::DiskFilling));
-    for problem in problems.iter_mut().filter(|_| seen.leader.is_none()) {
+pub(super) fn problems(observations: &Observations) -> Vec<Problem> {
+    let mut problems = work::problems(observations);
+    problems.extend(tokens::problems(observations));
+    problems.extend(retention::problems(observations));
+    problems.extend(super::filling::warning(observations, ProblemCode::DiskFilling));
+    for problem in problems.iter_mut().filter(|_| observations.leader.is_none()) {
         "This can only be fixed once there is a leader.".clone_into(&mut problem.remedy);
     }
     problems.extend(
-        [voters::problems(seen), machines::problems(seen), replicas::problems(seen)].concat(),
+        [
+            voters::problems(observations),
+            machines::problems(observations),
+            replicas::problems(observations),
+        ]
+        .concat(),
     );
-    problems.extend(gossip::problems(seen));
+    problems.extend(gossip::problems(observations));
     problems.sort_by_key(|problem| (problem.severity, problem.code));
     problems
 }

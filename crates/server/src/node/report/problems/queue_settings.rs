@@ -14,11 +14,12 @@ const SQS_WITHIN_MS: u64 = 3_600_000;
 /// The most queues that are reported for each mistake.
 const NAMED_MAX: usize = 5;
 
-pub(super) fn problems(seen: &Observations) -> Vec<Problem> {
-    let all = || seen.queues.iter();
-    let targets = all()
-        .filter_map(|(name, queue)| unusable_target(seen, name, queue.dead_letters_to.as_ref()?));
-    let exposed = all().filter_map(|(name, queue)| exposed_messages(seen, name, queue));
+pub(super) fn problems(observations: &Observations) -> Vec<Problem> {
+    let all = || observations.queues.iter();
+    let targets = all().filter_map(|(name, queue)| {
+        unusable_target(observations, name, queue.dead_letters_to.as_ref()?)
+    });
+    let exposed = all().filter_map(|(name, queue)| exposed_messages(observations, name, queue));
     let default = all().filter(|(name, queue)| name.as_str() == NAME_DEFAULT && queue.is_private);
     targets
         .take(NAMED_MAX)
@@ -27,9 +28,13 @@ pub(super) fn problems(seen: &Observations) -> Vec<Problem> {
         .collect()
 }
 
-fn unusable_target(seen: &Observations, name: &QueueName, target: &QueueName) -> Option<Problem> {
-    let fault = match seen.queues.binary_search_by(|(name, _)| name.cmp(target)) {
-        Ok(position) if seen.queues[position].1.is_private => return None,
+fn unusable_target(
+    observations: &Observations,
+    name: &QueueName,
+    target: &QueueName,
+) -> Option<Problem> {
+    let fault = match observations.queues.binary_search_by(|(name, _)| name.cmp(target)) {
+        Ok(position) if observations.queues[position].1.is_private => return None,
         Ok(_) => "is public",
         Err(_) => "is missing",
     };
@@ -44,13 +49,13 @@ fn unusable_target(seen: &Observations, name: &QueueName, target: &QueueName) ->
 }
 
 fn exposed_messages(
-    seen: &Observations,
+    observations: &Observations,
     name: &QueueName,
     queue: &QueueActivity,
 ) -> Option<Problem> {
-    queue
-        .sqs_at
-        .filter(|at| !queue.is_private && seen.now.0.saturating_sub(at.0) < SQS_WITHIN_MS)?;
+    queue.sqs_at.filter(|at| {
+        !queue.is_private && observations.now.0.saturating_sub(at.0) < SQS_WITHIN_MS
+    })?;
     let remedy = if name.as_str() == NAME_DEFAULT {
         "Give the SQS programs another queue.".to_owned()
     } else {

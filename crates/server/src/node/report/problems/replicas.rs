@@ -13,13 +13,15 @@ use crate::node::{common::RemedyCommand, health::LogUpgradeStatus, peers::Stage}
 /// The section of the manual with the recovery steps.
 const MANUAL: &str = "\"Servers have different data\" in docs/recover.md";
 
-pub(super) fn problems(seen: &Observations) -> Vec<Problem> {
-    let stalled = seen.stalled.iter().map(|(peer, stage)| stalled(seen, &peer.label, *stage));
-    let outvoted = seen.divergence.outvoted.iter().map(|peer| outvoted(seen, peer));
-    let clusters = seen.other_cluster.as_ref().map(two_clusters);
-    let unverified = seen.is_log_unverified.then(|| unverified(&seen.me.label));
-    let of_data = outvoted.chain(undecided(seen)).chain(clusters).chain(stalled).chain(unverified);
-    of_data.chain(seen.log_version.as_ref().and_then(outdated)).collect()
+pub(super) fn problems(observations: &Observations) -> Vec<Problem> {
+    let stalled =
+        observations.stalled.iter().map(|(peer, stage)| stalled(observations, &peer.label, *stage));
+    let outvoted = observations.divergence.outvoted.iter().map(|peer| outvoted(observations, peer));
+    let clusters = observations.other_cluster.as_ref().map(two_clusters);
+    let unverified = observations.is_log_unverified.then(|| unverified(&observations.me.label));
+    let of_data =
+        outvoted.chain(undecided(observations)).chain(clusters).chain(stalled).chain(unverified);
+    of_data.chain(observations.log_version.as_ref().and_then(outdated)).collect()
 }
 
 fn outdated(version: &LogUpgradeStatus) -> Option<Problem> {
@@ -58,9 +60,9 @@ fn unverified(me: &str) -> Problem {
     Problem::new(ProblemCode::LogUnverified, Severity::Warning, me, &headline, text, remedy)
 }
 
-fn outvoted(seen: &Observations, peer: &Peer) -> Problem {
+fn outvoted(observations: &Observations, peer: &Peer) -> Problem {
     let label = &peer.label;
-    let cause = if seen.divergence.logs_differ {
+    let cause = if observations.divergence.logs_differ {
         "A majority of the voters went on without changes that it had applied, because one of them came back with older data. Jobs \
          that were acknowledged may now exist only there"
     } else {
@@ -68,7 +70,7 @@ fn outvoted(seen: &Observations, peer: &Peer) -> Problem {
     };
     let text =
         format!("The data of {label} differs, so it is fenced and keeps that data. {cause}.");
-    let replace = if seen.leader.is_some() && peer.id != seen.me.id {
+    let replace = if observations.leader.is_some() && peer.id != observations.me.id {
         RemedyCommand::on_peer("replace-voter", peer).to_string()
     } else {
         "the command that `queue status` then prints".to_owned()
@@ -82,8 +84,8 @@ fn outvoted(seen: &Observations, peer: &Peer) -> Problem {
 }
 
 /// Reports servers that differ while no majority is known to agree.
-fn undecided(seen: &Observations) -> Option<Problem> {
-    let divergence = &seen.divergence;
+fn undecided(observations: &Observations) -> Option<Problem> {
+    let divergence = &observations.divergence;
     let is_decided = !divergence.outvoted.is_empty() && !divergence.lacks_majority;
     if divergence.differing.is_empty() || is_decided {
         return None;
@@ -124,8 +126,8 @@ fn two_clusters(Peer { label, address, .. }: &Peer) -> Problem {
     )
 }
 
-fn stalled(seen: &Observations, label: &str, stage: Stage) -> Problem {
-    let is_last = seen.leader.is_some() && seen.to_spare == Some(0);
+fn stalled(observations: &Observations, label: &str, stage: Stage) -> Problem {
+    let is_last = observations.leader.is_some() && observations.to_spare == Some(0);
     let margin = if is_last { " If another voter fails, all requests will wait." } else { "" };
     let (code, condition) = match stage {
         Stage::Keep => (ProblemCode::LogFailed, "has lost its log"),

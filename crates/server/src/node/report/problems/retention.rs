@@ -149,11 +149,13 @@ pub(super) fn dominant_id_bytes(node: &Node) -> Option<u64> {
     })
 }
 
-pub(super) fn problems(seen: &Observations) -> Option<Problem> {
-    let is_full = seen.voters.iter().any(|voter| voter.memory_lack.is_some());
-    let growth = seen.id_growth.as_ref().filter(|_| !is_full)?;
-    let forecasts =
-        growth.problem().into_iter().chain(filling::warning(seen, ProblemCode::MemoryFilling));
+pub(super) fn problems(observations: &Observations) -> Option<Problem> {
+    let is_full = observations.voters.iter().any(|voter| voter.memory_lack.is_some());
+    let growth = observations.id_growth.as_ref().filter(|_| !is_full)?;
+    let forecasts = growth
+        .problem()
+        .into_iter()
+        .chain(filling::warning(observations, ProblemCode::MemoryFilling));
     forecasts
         .min_by_key(|problem| problem.full_in.unwrap_or(Duration::MAX))
         .or_else(|| growth.retention_problem())

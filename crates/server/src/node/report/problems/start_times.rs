@@ -38,18 +38,18 @@ impl ProblemStartTimes {
     }
 
     /// Returns the current problems with their times, the most urgent first. Forgets the problems that have ended.
-    pub(super) fn problems(&self, seen: &Observations) -> Vec<Problem> {
-        let mut problems = problems(seen);
+    pub(super) fn problems(&self, observations: &Observations) -> Vec<Problem> {
+        let mut problems = problems(observations);
         let mut onsets =
             self.start_times.lock().expect("nothing panics while the onsets are locked");
         let before = std::mem::take(&mut *onsets);
         for problem in &mut problems {
             let key = (problem.code, problem.subject.clone());
-            let onset = before.get(&key).copied().unwrap_or(seen.now);
+            let onset = before.get(&key).copied().unwrap_or(observations.now);
             onsets.insert(key, onset);
             problem.since.get_or_insert(onset);
         }
-        in_order(problems, seen.now)
+        in_order(problems, observations.now)
     }
 }
 

@@ -12,8 +12,8 @@ use crate::node::common::RemedyCommand;
 /// The most queues, and the most missed steps, that the problem names.
 const NAMED_MAX: usize = 5;
 
-pub(super) fn problems(seen: &Observations) -> Vec<Problem> {
-    let (total, oldest) = &seen.stopped;
+pub(super) fn problems(observations: &Observations) -> Vec<Problem> {
+    let (total, oldest) = &observations.stopped;
     let Some(example) = oldest.first() else { return Vec::new() };
 
     let workflows = count(*total as u64, "workflow");

@@ -50,8 +50,9 @@ impl TokenExpiry {
     }
 }
 
-pub(super) fn problems(seen: &Observations) -> Option<Problem> {
-    let due: Vec<_> = seen.token_ends.iter().filter(|end| end.due <= seen.now).collect();
+pub(super) fn problems(observations: &Observations) -> Option<Problem> {
+    let due: Vec<_> =
+        observations.token_ends.iter().filter(|end| end.due <= observations.now).collect();
     let left = |end: &TokenExpiry| span(Duration::from_millis(end.left_ms));
     let first = *due.first()?;
     let name = first.name.to_string();

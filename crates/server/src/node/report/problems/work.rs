@@ -27,24 +27,26 @@ const STILL_MIN: Duration = Duration::from_secs(5);
 /// The maximum number of queues that are listed separately for one type of problem.
 const NAMED_MAX: usize = 5;
 
-pub(super) fn problems(seen: &Observations) -> Vec<Problem> {
-    let dead_letter_problems = [dead_letters_dropped(seen), dead_letters(seen)].concat();
+pub(super) fn problems(observations: &Observations) -> Vec<Problem> {
+    let dead_letter_problems =
+        [dead_letters_dropped(observations), dead_letters(observations)].concat();
     [
-        super::stopped::problems(seen),
-        failing(seen),
-        missing_tasks(seen),
-        unattended(seen),
-        super::queue_settings::problems(seen),
-        super::overfull::problems(seen),
-        late(seen),
+        super::stopped::problems(observations),
+        failing(observations),
+        missing_tasks(observations),
+        unattended(observations),
+        super::queue_settings::problems(observations),
+        super::overfull::problems(observations),
+        late(observations),
         dead_letter_problems,
     ]
     .concat()
 }
 
 /// The oldest failed jobs are being deleted, or soon will be, because there are too many.
-fn dead_letters_dropped(seen: &Observations) -> Vec<Problem> {
-    let Some(DeadLettersView { bounds, jobs, bytes: used, dropped }) = seen.dead_letters else {
+fn dead_letters_dropped(observations: &Observations) -> Vec<Problem> {
+    let Some(DeadLettersView { bounds, jobs, bytes: used, dropped }) = observations.dead_letters
+    else {
         return vec![];
     };
     let is_near = |used: u64, max: u64| used > 0 && used >= max - max / 10;
@@ -73,12 +75,15 @@ fn dead_letters_dropped(seen: &Observations) -> Vec<Problem> {
     )]
 }
 
-fn dead_letters(seen: &Observations) -> Vec<Problem> {
-    let mut queues: Vec<_> = seen.queues.iter().filter(|(_, queue)| queue.failed > 0).collect();
+fn dead_letters(observations: &Observations) -> Vec<Problem> {
+    let mut queues: Vec<_> =
+        observations.queues.iter().filter(|(_, queue)| queue.failed > 0).collect();
     let times = |queue: &QueueActivity| {
         queue.failures.map(|failure_times| (failure_times.first, failure_times.last)).unzip()
     };
-    queues.sort_by_key(|(_, queue)| Reverse((is_recent(times(queue).1, seen.now), queue.failed)));
+    queues.sort_by_key(|(_, queue)| {
+        Reverse((is_recent(times(queue).1, observations.now), queue.failed))
+    });
     let problem = |(name, queue): &&(QueueName, QueueActivity)| {
         let jobs = count(queue.failed, "job");
         Problem::new(
@@ -104,11 +109,12 @@ fn dead_letters(seen: &Observations) -> Vec<Problem> {
     named(ProblemCode::DeadLetters, &queues, problem, times, jobs, rest)
 }
 
-fn failing(seen: &Observations) -> Vec<Problem> {
+fn failing(observations: &Observations) -> Vec<Problem> {
     let goes_on = |run: &QueueAttemptFailureStreak| {
-        run.attempts >= FAILURES_MIN && seen.now.0.saturating_sub(run.at.0) < FAILURES_WITHIN_MS
+        run.attempts >= FAILURES_MIN
+            && observations.now.0.saturating_sub(run.at.0) < FAILURES_WITHIN_MS
     };
-    let mut runs: Vec<_> = seen.failing.iter().filter(|(_, run)| goes_on(run)).collect();
+    let mut runs: Vec<_> = observations.failing.iter().filter(|(_, run)| goes_on(run)).collect();
     runs.sort_by_key(|(_, run)| Reverse(run.attempts));
     let problem = |(name, run): &&(QueueName, QueueAttemptFailureStreak)| {
         let error = run.error.as_deref().map(quoted).filter(|error| !error.is_empty());
@@ -134,25 +140,29 @@ fn failing(seen: &Observations) -> Vec<Problem> {
     named(ProblemCode::JobsFailing, &runs, problem, times, attempts, rest)
 }
 
-fn unattended(seen: &Observations) -> Vec<Problem> {
+fn unattended(observations: &Observations) -> Vec<Problem> {
     // Without a leader no worker can get jobs, and another problem reports that.
-    let waited =
-        |queue: &QueueActivity| queue.oldest.map_or(0, |since| seen.now.0.saturating_sub(since.0));
+    let waited = |queue: &QueueActivity| {
+        queue.oldest.map_or(0, |since| observations.now.0.saturating_sub(since.0))
+    };
     let is_left = |queue: &QueueActivity| {
-        seen.leader.is_some()
+        observations.leader.is_some()
             && queue.still_since.is_some_and(|since| since.elapsed() >= STILL_MIN)
             && waited(queue) >= WAIT_MIN_MS
     };
-    let targets: BTreeSet<_> =
-        seen.queues.iter().filter_map(|(_, queue)| queue.dead_letters_to.as_ref()).collect();
-    let mut queues: Vec<_> = seen
+    let targets: BTreeSet<_> = observations
+        .queues
+        .iter()
+        .filter_map(|(_, queue)| queue.dead_letters_to.as_ref())
+        .collect();
+    let mut queues: Vec<_> = observations
         .queues
         .iter()
         .filter(|(name, queue)| is_left(queue) && !targets.contains(name))
         .collect();
     let times = |queue: &QueueActivity| (queue.oldest, queue.grew_at);
     queues.sort_by_key(|(_, queue)| {
-        Reverse((is_recent(queue.oldest.max(queue.grew_at), seen.now), waited(queue)))
+        Reverse((is_recent(queue.oldest.max(queue.grew_at), observations.now), waited(queue)))
     });
     let problem = |(name, queue): &&(QueueName, QueueActivity)| {
         let (jobs, verb) = (count(queue.pending, "job"), verb(queue.pending, "waits", "wait"));
@@ -178,8 +188,9 @@ fn unattended(seen: &Observations) -> Vec<Problem> {
 }
 
 /// Queues whose workers keep releasing jobs, for example after a task was renamed.
-fn missing_tasks(seen: &Observations) -> Vec<Problem> {
-    let lasting = seen.missing_tasks.iter().filter(|(_, task)| task.is_lasting(seen.now));
+fn missing_tasks(observations: &Observations) -> Vec<Problem> {
+    let lasting =
+        observations.missing_tasks.iter().filter(|(_, task)| task.is_lasting(observations.now));
     let problem = |(queue, MissingTask { work_type, since, at, .. }): &(QueueName, MissingTask)| {
         let list = RemedyCommand::new("list").option("--queue", queue).option("--type", work_type);
         Problem::new(
@@ -207,11 +218,13 @@ fn worker_for(queue: &QueueName) -> RemedyCommand {
 
 /// Schedules whose jobs are refused. Without a leader no schedule can add jobs, and another problem
 /// reports that.
-fn late(seen: &Observations) -> Vec<Problem> {
-    let Some(first) = seen.late.first().filter(|_| seen.leader.is_some()) else { return vec![] };
+fn late(observations: &Observations) -> Vec<Problem> {
+    let Some(first) = observations.late.first().filter(|_| observations.leader.is_some()) else {
+        return vec![];
+    };
     let LateSchedule { schedule, queue, since } = first;
-    let wait = span(Duration::from_millis(seen.now.0.saturating_sub(since.0)));
-    let others = match seen.late.len() as u64 - 1 {
+    let wait = span(Duration::from_millis(observations.now.0.saturating_sub(since.0)));
+    let others = match observations.late.len() as u64 - 1 {
         0 => String::new(),
         others => format!(", and {} as well", count(others, "other schedule")),
     };
@@ -277,8 +290,8 @@ mod tests {
         Observations { queues, ..seen_by("n1", ["n1"]) }
     }
 
-    fn texts(seen: &Observations) -> Vec<String> {
-        problems(seen).into_iter().map(|problem| problem.text).collect()
+    fn texts(observations: &Observations) -> Vec<String> {
+        problems(observations).into_iter().map(|problem| problem.text).collect()
     }
 
     #[test]
@@ -349,12 +362,12 @@ mod tests {
             queue: queue("q"),
             since: WallMs(1_000_000_000 - 300_000),
         };
-        let seen = |late| Observations { late, ..seen_by("n1", ["n1"]) };
+        let observations = |late| Observations { late, ..seen_by("n1", ["n1"]) };
         let expected = "Schedule a has been waiting for 5 min to add its job to queue q";
-        assert_eq!(texts(&seen(vec![late("a")])), [format!("{expected}.")]);
+        assert_eq!(texts(&observations(vec![late("a")])), [format!("{expected}.")]);
         let two = format!("{expected}, and 1 other schedule as well.");
-        assert_eq!(texts(&seen(vec![late("a"), late("b")])), [two]);
-        assert_eq!(texts(&Observations { leader: None, ..seen(vec![late("a")]) }), [""; 0]);
+        assert_eq!(texts(&observations(vec![late("a"), late("b")])), [two]);
+        assert_eq!(texts(&Observations { leader: None, ..observations(vec![late("a")]) }), [""; 0]);
     }
 
     #[tokio::test(start_paused = true)]

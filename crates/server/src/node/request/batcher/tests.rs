@@ -13,8 +13,8 @@ use crate::node::{
 };
 
 fn work_of(lane: PriorityLane, steps: usize, bytes: usize) -> EncodedCommands {
-    let commands = EncodedCommands::one(&samples::heartbeat("j", 1)).commands;
-    EncodedCommands { commands, bytes, steps, lane, ..EncodedCommands::tick() }
+    let commands = EncodedCommands::one(&samples::heartbeat("j", 1)).list;
+    EncodedCommands { list: commands, bytes, steps, lane, ..EncodedCommands::tick() }
 }
 
 /// Collects `works` into batches. Returns the (steps, bytes) of each submission, batch by batch.
@@ -90,7 +90,7 @@ async fn what_is_past_its_deadline_or_abandoned_is_never_taken() {
 async fn each_submission_gets_its_own_outcomes() {
     let now = Instant::now();
     let two = EncodedCommands {
-        commands: EncodedCommands::cut(&[samples::add("a"), samples::add("b")]).remove(0).commands,
+        list: EncodedCommands::cut(&[samples::add("a"), samples::add("b")]).remove(0).list,
         ..work_of(PriorityLane::Add, 2, 0)
     };
     let (first, mut first_answer) = Submission::new(two, now);
@@ -158,8 +158,7 @@ fn gated(in_flight_max: usize) -> GatedBatcher {
                 async move {
                     carried.fetch_add(1, Ordering::Relaxed);
                     gate.acquire().await.unwrap().forget();
-                    let count =
-                        batch.iter().map(|submission| submission.commands.commands.len()).sum();
+                    let count = batch.iter().map(|submission| submission.commands.list.len()).sum();
                     hand_back(batch, vec![outcome(0); count]);
                 }
             };

@@ -27,7 +27,7 @@ fn a_parent_learns_of_a_cancel_once_the_descendants_have_stopped() {
 
 #[test]
 fn a_parent_learns_of_a_timeout_once_its_child_has_stopped() {
-    let (mut fixture, parent) = holding();
+    let (mut fixture, parent) = with_leased_parent();
     fixture.run(Command::SwitchVersion(Version::TENTH)).unwrap();
     fixture.added(of_holder(&parent, "c", 1, 0..1));
     let child = fixture.claim_in("kids");

@@ -121,7 +121,7 @@ fn a_cancelled_batch_holds_only_its_own_callback() {
 
 #[test]
 fn a_page_is_a_repeat_after_its_parents_wait() {
-    let (mut fixture, grant) = holding();
+    let (mut fixture, grant) = with_leased_parent();
     fixture.run(Command::SwitchVersion(Version::NINTH)).unwrap();
     fixture.gather(&grant, "c", 2);
     assert_eq!(fixture.added(of_holder(&grant, "c", 2, 0..2)), 2);

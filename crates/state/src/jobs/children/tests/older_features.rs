@@ -215,7 +215,7 @@ fn a_full_queue_takes_a_prefix_but_never_stops_a_set_without_unfinished_children
 
 #[test]
 fn a_shortage_lets_a_parent_go_on_but_not_grow() {
-    let (mut fixture, grant) = holding();
+    let (mut fixture, grant) = with_leased_parent();
     let growth = |fixture: &Fixture, command: Command| fixture.state.growth_of(&command);
     let page = |indexes| Command::from(of_holder(&grant, "c", 2, indexes));
     fixture.run_all([Command::MarkAttempt(held(&grant), AttemptMark::Unsaved(true))]);
@@ -290,7 +290,7 @@ fn children_are_not_pinned_and_a_completed_batch_stays_for_a_minute() {
 
 #[test]
 fn a_parents_lease_holder_controls_its_descendants_in_other_queues() {
-    let (mut fixture, grant) = holding();
+    let (mut fixture, grant) = with_leased_parent();
     fixture.added(of_holder(&grant, "c", 1, 0..1));
     let complete = Complete { lease: held(&grant), result: None, follow_ups: Vec::new() };
     fixture.run_all([within("default", Command::Complete(complete))]);
@@ -299,7 +299,7 @@ fn a_parents_lease_holder_controls_its_descendants_in_other_queues() {
 
 #[test]
 fn a_restricted_token_cannot_add_or_cancel_descendants_in_other_queues() {
-    let (mut fixture, grant) = holding();
+    let (mut fixture, grant) = with_leased_parent();
     let foreign = fixture.run(within("default", of_holder(&grant, "c", 1, 0..1).into()));
     assert!(matches!(foreign, Err(Rejection::Invalid { .. })));
     let mut own = of_holder(&grant, "c", 1, 0..1);
