@@ -27,6 +27,6 @@ fn main() -> ExitCode {
         disk,
         clock: Arc::new(clock::SkewedClock::new(Arc::clone(&settings))),
         space: Arc::new(space::FakeDiskSpace(settings)),
-        ..SystemInterfaces::of_machine()
+        ..SystemInterfaces::system()
     })
 }

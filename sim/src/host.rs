@@ -242,7 +242,7 @@ impl HostContext {
     async fn sample_alarms(&self, handle: &Handle) {
         loop {
             time::sleep(SAMPLE_INTERVAL).await;
-            let alarms = handle.troubles().into_iter().filter(|it| ALARMS.contains(&it.code));
+            let alarms = handle.problems().into_iter().filter(|it| ALARMS.contains(&it.code));
             self.alarms.lock().expect("nothing panics in here").extend(alarms);
         }
     }

@@ -70,12 +70,12 @@ const SCENARIOS: [(&str, &str); 12] = [
 ];
 
 /// The names that are asked for; `None` when one is not known.
-pub fn names(asked: &str) -> Option<Vec<String>> {
+pub fn names(filter_text: &str) -> Option<Vec<String>> {
     let known = MUTANTS.map(|(name, _)| name.to_owned());
-    if asked == "all" {
+    if filter_text == "all" {
         return Some(known.into());
     }
-    let names: Vec<String> = asked.split(',').map(str::to_owned).collect();
+    let names: Vec<String> = filter_text.split(',').map(str::to_owned).collect();
     names.iter().all(|name| known.contains(name)).then_some(names)
 }
 

@@ -13,7 +13,7 @@ pub fn job_view(job: &state::JobView) -> JobView {
     JobView {
         work_id: job.id.to_string(),
         state: format!("{:?}", job.state).to_lowercase(),
-        payload: job.payload.bytes.here().map(|payload| json(payload)),
+        payload: job.payload.bytes.inline_bytes().map(|payload| json(payload)),
         result: job.result.as_deref().map(json),
         attempts: job.attempts.iter().map(attempt).collect(),
     }

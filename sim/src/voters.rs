@@ -37,10 +37,10 @@ pub async fn submit_changes(
             && by == place
         {
             while !orders.has_changed().unwrap_or(false) {
-                let asked = handle.change_voters(change.clone(), TIMEOUT, TIMEOUT).await;
+                let filter_text = handle.change_voters(change.clone(), TIMEOUT, TIMEOUT).await;
                 let now = turmoil::sim_elapsed().unwrap_or_default();
-                recorder.note(now, &format!("{change}: {asked:?}"));
-                if let Ok(ChangeState::Ended(Ok(made))) = asked {
+                recorder.note(now, &format!("{change}: {filter_text:?}"));
+                if let Ok(ChangeState::Ended(Ok(made))) = filter_text {
                     if !made.is_duplicate {
                         recorder.count(counted_as(&change));
                     }

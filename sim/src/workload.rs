@@ -262,13 +262,17 @@ impl Client {
     async fn ask(&mut self, call: &Call) -> CallOutcome {
         let mut last = CallOutcome::Info(failure("never_asked", false));
         for _ in 0..=REPEATS {
-            let (handle, asked) = (&self.handle, Invocation::of(call));
+            let (handle, filter_text) = (&self.handle, Invocation::of(call));
             last = match call.f {
-                OperationKind::Get => self.process.run(call.f, asked, read(handle, call)).await,
-                OperationKind::Claim => self.process.run(call.f, asked, claim(handle, call)).await,
+                OperationKind::Get => {
+                    self.process.run(call.f, filter_text, read(handle, call)).await
+                }
+                OperationKind::Claim => {
+                    self.process.run(call.f, filter_text, claim(handle, call)).await
+                }
                 _ => {
                     let submitted = self.submit(command_of(call));
-                    self.process.run(call.f, asked, async { ending(submitted.await) }).await
+                    self.process.run(call.f, filter_text, async { ending(submitted.await) }).await
                 }
             };
             if !matches!(last, CallOutcome::Info(_)) {
@@ -380,14 +384,14 @@ fn named_job(call: &Call) -> JobId {
 
 fn command_of(call: &Call) -> Command {
     let body = body(call);
-    let holding = || LeaseRef { job: named_job(call), token: Token(call.token.expect(VALID)) };
+    let lease = || LeaseRef { job: named_job(call), token: Token(call.token.expect(VALID)) };
     match call.f {
         OperationKind::Add => {
             let mut request = AddRequest::parse(&body).expect(VALID);
             let id = request.work_id.take().expect(VALID);
             command::add_one(id, request)
         }
-        OperationKind::Start => Command::Start(holding()),
+        OperationKind::Start => Command::Start(lease()),
         OperationKind::Heartbeat => {
             let request = HeartbeatRequest::parse(&body).expect(VALID);
             Command::Heartbeat(command::heartbeat(request))
@@ -442,13 +446,14 @@ fn failure(kind: &str, sent: bool) -> OperationError {
 
 fn answered(rev: u64, response: CommandReply) -> CallOutcome {
     let ok = |res: Value| CallOutcome::Ok { rev, grant: None, res };
-    let once = |once: CallEffect| ok(json!({"duplicate": once == CallEffect::Duplicate}));
+    let effect = |effect: CallEffect| ok(json!({"duplicate": effect == CallEffect::Duplicate}));
     match response {
-        CommandReply::Added(added) => once(added[0].once),
+        CommandReply::Added(added) => effect(added[0].effect),
         CommandReply::Claimed(claimed) => match claimed.into_iter().next() {
             None => ok(Value::Null),
             Some(ClaimedJob::Granted(grant)) => {
-                let payload = grant.payload.bytes.here().expect("a worker gets its payload");
+                let payload =
+                    grant.payload.bytes.inline_bytes().expect("a worker gets its payload");
                 let payload: Value = serde_json::from_slice(payload)
                     .unwrap_or_else(|_| json!("not the JSON that was put in"));
                 let res = json!({
@@ -470,34 +475,34 @@ fn answered(rev: u64, response: CommandReply) -> CallOutcome {
             _ => CallOutcome::Fail(failure("lost", true)),
         },
         CommandReply::Started(first)
-        | CommandReply::Completed { once: first, .. }
-        | CommandReply::Retrying { once: first, .. }
+        | CommandReply::Completed { effect: first, .. }
+        | CommandReply::Retrying { effect: first, .. }
         | CommandReply::Failed(first)
         | CommandReply::Released(first)
         | CommandReply::Cancelled(first)
-        | CommandReply::Retried { once: first, .. }
-        | CommandReply::QueueSet { once: first, .. }
-        | CommandReply::Purged { once: first, .. }
+        | CommandReply::Retried { effect: first, .. }
+        | CommandReply::QueueSet { effect: first, .. }
+        | CommandReply::Purged { effect: first, .. }
         | CommandReply::Switched(first)
-        | CommandReply::TakenOver(first)
-        | CommandReply::Discarded { once: first, .. }
-        | CommandReply::DeadLettersBound(first)
+        | CommandReply::TermBegun(first)
+        | CommandReply::Discarded { effect: first, .. }
+        | CommandReply::DeadLetterLimitsSet(first)
         | CommandReply::RetentionSet(first)
         | CommandReply::QueueDeleted(first)
         | CommandReply::DrainSet(first)
-        | CommandReply::OnJobs { once: first, .. }
+        | CommandReply::BulkApplied { effect: first, .. }
         | CommandReply::JobChanged(first)
-        | CommandReply::OnSchedule { once: first, .. }
+        | CommandReply::ScheduleChanged { effect: first, .. }
         | CommandReply::AccessChanged(first)
         | CommandReply::Audited(first)
-        | CommandReply::AddedTo { once: first, .. }
-        | CommandReply::Saved { once: first, .. }
-        | CommandReply::ErrorSaved { once: first, .. }
-        | CommandReply::Waited { once: first, .. }
+        | CommandReply::AddedTo { effect: first, .. }
+        | CommandReply::Saved { effect: first, .. }
+        | CommandReply::ErrorSaved { effect: first, .. }
+        | CommandReply::Waited { effect: first, .. }
         | CommandReply::Signalled(first)
-        | CommandReply::ChildrenAdded { once: first, .. }
-        | CommandReply::WorkerDown(first) => once(first),
-        CommandReply::RoomMade(steps) => ok(json!({"steps": steps})),
+        | CommandReply::ChildrenAdded { effect: first, .. }
+        | CommandReply::WorkerDown(first) => effect(first),
+        CommandReply::Evicted(steps) => ok(json!({"steps": steps})),
         CommandReply::SharePaused
         | CommandReply::LeaseSet
         | CommandReply::ShortageSet

@@ -243,7 +243,7 @@ impl Script<'_> {
     /// Returns the subjects of the problems with this code that a server lists.
     pub fn subjects(&mut self, place: HostIndex, code: ProblemCode) -> Step<Vec<String>> {
         self.call(place, async move |handle| {
-            let problems = handle.troubles().into_iter().filter(|problem| problem.code == code);
+            let problems = handle.problems().into_iter().filter(|problem| problem.code == code);
             problems.map(|problem| problem.subject).collect()
         })
     }

@@ -97,7 +97,7 @@ impl Client {
         let (handle, recorder) = (self.handle.clone(), self.recorder.clone());
         let rounds = Arc::clone(&self.rounds);
         let is_limited = self.made.is_multiple_of(4) && may_be_limited(&command);
-        let command = if is_limited { reach().limit(command) } else { command };
+        let command = if is_limited { restriction().limit(command) } else { command };
         async move {
             let (kind, must_pass) = (kind(&command), must_pass(command.inner()));
             let response = time::timeout(TIMEOUT, handle.submit(vec![command], HOLD)).await?;
@@ -125,7 +125,7 @@ impl Client {
 }
 
 /// A limit that excludes no queue, so that the checkers' promises hold as they are.
-fn reach() -> QueueRestriction {
+fn restriction() -> QueueRestriction {
     QueueRestriction(Arc::new([QueuePattern::parse("*").expect("a star is a pattern")].into()))
 }
 
@@ -135,22 +135,22 @@ fn may_be_limited(command: &Command) -> bool {
     match command {
         Command::Add(add) => have_no_group(&add.jobs),
         Command::AddUnique(unique) => have_no_group(&unique.add.jobs),
-        Command::CompleteUnique(unique) => have_no_group(&unique.with.complete.then),
-        Command::Complete(complete) => have_no_group(&complete.then),
+        Command::CompleteUnique(unique) => have_no_group(&unique.with.complete.follow_ups),
+        Command::Complete(complete) => have_no_group(&complete.follow_ups),
         Command::Heartbeat(_)
         | Command::Fail(_)
         | Command::Release(_)
-        | Command::ReleaseWith(_)
+        | Command::ReleaseWithDetails(_)
         | Command::PauseShare(_)
         | Command::PauseQueue(_)
         | Command::SetLease(_)
-        | Command::CancelLate(_)
+        | Command::CancelByToken(_)
         | Command::Save(_)
         | Command::Wait(_)
         | Command::Signal(_)
-        | Command::SignalWith { .. }
-        | Command::WaitWith(_)
-        | Command::Send(_)
+        | Command::SignalWithDigest { .. }
+        | Command::WorkflowWait(_)
+        | Command::SendMessage(_)
         | Command::Restart(_)
         | Command::AddChildren(_)
         | Command::MarkAttempt(..)
@@ -163,8 +163,8 @@ fn may_be_limited(command: &Command) -> bool {
 /// Whether a cluster that is short of disk space or memory must still take this command.
 fn must_pass(command: &Command) -> bool {
     match command {
-        Command::Complete(Complete { result, then, .. }) => {
-            then.is_empty() && result.as_ref().is_none_or(|it| it.len() <= SHORT_RESULT_BYTES)
+        Command::Complete(Complete { result, follow_ups, .. }) => {
+            follow_ups.is_empty() && result.as_ref().is_none_or(|it| it.len() <= SHORT_RESULT_BYTES)
         }
         Command::Restart(restart) => restart.value.len() <= SHORT_RESULT_BYTES,
         Command::Heartbeat(_)
@@ -172,11 +172,11 @@ fn must_pass(command: &Command) -> bool {
         | Command::Proceed(_)
         | Command::Fail(_)
         | Command::Release(_)
-        | Command::ReleaseWith(_)
+        | Command::ReleaseWithDetails(_)
         | Command::PauseShare(_)
         | Command::PauseQueue(_)
         | Command::SetLease(_)
-        | Command::CancelLate(_)
+        | Command::CancelByToken(_)
         | Command::Cancel(_) => true,
         Command::Operate(operation) => match &operation.action {
             Action::PurgeQueue(_)
@@ -184,7 +184,7 @@ fn must_pass(command: &Command) -> bool {
             | Action::DiscardJobs(_)
             | Action::EraseArchived(_)
             | Action::DeleteSchedule(_) => true,
-            Action::OnJobs(on) => matches!(on.action, BulkAction::Cancel | BulkAction::Discard),
+            Action::Bulk(on) => matches!(on.action, BulkAction::Cancel | BulkAction::Discard),
             _ => false,
         },
         _ => false,
@@ -195,30 +195,30 @@ fn must_pass(command: &Command) -> bool {
 fn kind(command: &Command) -> &'static str {
     match command {
         Command::Add(_) => "`add`",
-        Command::AddWith(_) => "`add` with conditions",
+        Command::AddWithConditions(_) => "`add` with conditions",
         Command::Start(_) => "`start`",
         Command::Heartbeat(_) => "`heartbeat`",
-        Command::Complete(complete) if complete.then.is_empty() => "`complete`",
+        Command::Complete(complete) if complete.follow_ups.is_empty() => "`complete`",
         Command::Complete(_) => "`complete` with `then`",
-        Command::CompleteWith(_) => "`complete` with conditions",
+        Command::CompleteWithConditions(_) => "`complete` with conditions",
         Command::AddUnique(_) => "`add` with `unique`",
         Command::CompleteUnique(_) => "`complete` with `unique`",
         Command::PauseShare(_) => "a worker's pause of a share",
         Command::PauseQueue(_) => "a worker's pause of a queue",
-        Command::AddTo(_) => "an add to a queue that must exist",
+        Command::AddToExistingQueue(_) => "an add to a queue that must exist",
         Command::SetLease(_) => "a new end of a lease",
-        Command::CancelLate(_) => "a late cancel",
+        Command::CancelByToken(_) => "a late cancel",
         Command::Fail(_) => "`fail`",
         Command::Release(_) => "`release`",
-        Command::ReleaseWith(_) => "`release` with details",
+        Command::ReleaseWithDetails(_) => "`release` with details",
         Command::Cancel(_) => "`cancel`",
         Command::Save(save) if matches!(save.target, SaveTarget::StepError(_)) => "a step's error",
         Command::Save(_) => "`save`",
         Command::Wait(_) => "`wait`",
         Command::Signal(_) => "`wake`",
-        Command::SignalWith { .. } => "a signal of release 0.7",
-        Command::WaitWith(_) => "a workflow's wait",
-        Command::Send(_) => "`send`",
+        Command::SignalWithDigest { .. } => "a signal of release 0.7",
+        Command::WorkflowWait(_) => "a workflow's wait",
+        Command::SendMessage(_) => "`send`",
         Command::Restart(_) => "`restart`",
         Command::MarkAttempt(..) => "a mark of an attempt",
         Command::Proceed(_) => "`proceed`",
@@ -229,15 +229,15 @@ fn kind(command: &Command) -> &'static str {
         Command::Announce(_) => "`announce`",
         Command::Operate(operation) => kind_of_action(&operation.action),
         Command::OperateIf(operation, _) => kind_of_action(&operation.action),
-        Command::Within(_) => "a command for some queues",
-        Command::Claim(_) | Command::ClaimWith(_) => unreachable!("claims go another way"),
+        Command::Restricted(_) => "a command for some queues",
+        Command::Claim(_) | Command::ClaimWithCapacity(_) => unreachable!("claims go another way"),
         Command::WorkerDown(_)
-        | Command::Switch(_)
-        | Command::TakeOver(_)
-        | Command::Fire(_)
+        | Command::SwitchVersion(_)
+        | Command::BeginTerm(_)
+        | Command::FireSchedule(_)
         | Command::SetShortage(_)
         | Command::EvictRows(_)
-        | Command::MakeRoom(_) => unreachable!("only leaders propose it"),
+        | Command::EvictFinishedJobs(_) => unreachable!("only leaders propose it"),
     }
 }
 
@@ -263,10 +263,10 @@ fn kind_of_action(action: &Action) -> &'static str {
         Action::DiscardJob(_) => "`discard`",
         Action::DiscardJobs(_) => "`discard` of a queue",
         Action::EraseArchived(_) => "`discard` in the archive",
-        Action::BoundDeadLetters(_) => "`dead-letters`",
+        Action::SetDeadLetterLimits(_) => "`dead-letters`",
         Action::SetRetention(_) => "`retention`",
         Action::ChangeJob(_) => "`change`",
-        Action::OnJobs(on) => match on.action {
+        Action::Bulk(on) => match on.action {
             BulkAction::Retry => "`retry` in bulk",
             BulkAction::RetryIgnoringDependencies => "`retry` without dependencies in bulk",
             BulkAction::MoveBack => "`move --back` in bulk",
@@ -281,6 +281,6 @@ fn kind_of_action(action: &Action) -> &'static str {
         Action::CreateToken(_) => "`token create`",
         Action::RevokeToken(_) => "`token revoke`",
         Action::CloseCluster { .. } => "`close`",
-        Action::Audit(_) | Action::NoteTokenUse { .. } => "audit records",
+        Action::Audit(_) | Action::RecordTokenUse { .. } => "audit records",
     }
 }

@@ -33,29 +33,29 @@ impl Client {
         let mut held = self.claim_unchecked(SOURCE).await;
         let Some(last) = held.pop() else { return };
         _ = self
-            .answer(Command::Fail(Fail { holding: last.clone(), error: None, retry: Retry::Never }))
+            .answer(Command::Fail(Fail { lease: last.clone(), error: None, retry: Retry::Never }))
             .await;
-        for holding in held {
+        for lease in held {
             _ = self
-                .answer(Command::Complete(Complete { holding, result: None, then: Vec::new() }))
+                .answer(Command::Complete(Complete { lease, result: None, follow_ups: Vec::new() }))
                 .await;
         }
         self.recover(last).await;
     }
 
     /// Adds a job that fails with a dead letter, and retries it. Moves the dead letter back, or cancels it late.
-    async fn recover(&mut self, holding: LeaseRef) {
+    async fn recover(&mut self, lease: LeaseRef) {
         let [source, target] = [SOURCE, TARGET].map(|queue| name(queue, QueueName::parse));
-        let child = self.add_after(vec![holding.job.clone()]).await;
+        let child = self.add_after(vec![lease.job.clone()]).await;
         match self.rng.random_range(0..3) {
             0 => {
                 self.act("retries", Action::RetryJob(child)).await;
-                self.act("moves", Action::MoveBack { job: holding.job, by: None }).await;
+                self.act("moves", Action::MoveBack { job: lease.job, by: None }).await;
             }
             1 => {
                 self.act("retries", Action::RetryIgnoringDependencies(child)).await;
                 _ = self
-                    .answer(Command::CancelLate(CancelByToken { holding, queue: source }))
+                    .answer(Command::CancelByToken(CancelByToken { lease, queue: source }))
                     .await;
             }
             _ => {

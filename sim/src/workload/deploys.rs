@@ -52,26 +52,26 @@ impl Client {
                 _ = self.answer(Command::Add(Add { jobs: vec![new_job(&queue, id)] })).await;
             }
 
-            for holding in held {
-                let progress = jobs.entry(holding.job.clone()).or_insert(Progress::New);
+            for lease in held {
+                let progress = jobs.entry(lease.job.clone()).or_insert(Progress::New);
                 *progress = match *progress {
-                    Progress::New if is_upgraded => self.charge(&holding).await,
-                    Progress::New => self.suspend(&holding).await,
-                    Progress::Suspended if is_upgraded => self.take_old_input(&holding).await,
+                    Progress::New if is_upgraded => self.charge(&lease).await,
+                    Progress::New => self.suspend(&lease).await,
+                    Progress::Suspended if is_upgraded => self.take_old_input(&lease).await,
                     Progress::Suspended => Progress::Suspended,
-                    Progress::Charged => self.run_again(&holding).await,
+                    Progress::Charged => self.run_again(&lease).await,
                 };
             }
         }
     }
 
     /// Leaves a job that only the switch to version 10 wakes.
-    async fn suspend(&self, holding: &LeaseRef) -> Progress {
-        let signal = Box::new(signal(&holding.job, NOTE));
+    async fn suspend(&self, lease: &LeaseRef) -> Progress {
+        let signal = Box::new(signal(&lease.job, NOTE));
         for command in [
-            Command::SignalWith { signal, digest: 1 },
-            Command::Wait(Box::new(wait(holding, APPROVAL))),
-            message(&holding.job, APPROVAL, 1),
+            Command::SignalWithDigest { signal, digest: 1 },
+            Command::Wait(Box::new(wait(lease, APPROVAL))),
+            message(&lease.job, APPROVAL, 1),
         ] {
             if self.answer(command).await.is_err() {
                 return Progress::New;
@@ -81,52 +81,52 @@ impl Client {
     }
 
     /// Checks that a wait without topics takes its message, and that a receive takes its signal.
-    async fn take_old_input(&self, holding: &LeaseRef) -> Progress {
-        for command in [Command::Wait(Box::new(wait(holding, APPROVAL))), receive(holding, NOTE)] {
+    async fn take_old_input(&self, lease: &LeaseRef) -> Progress {
+        for command in [Command::Wait(Box::new(wait(lease, APPROVAL))), receive(lease, NOTE)] {
             let Ok(CommandReply::Waited { status, .. }) = self.answer(command).await else {
                 return Progress::Suspended;
             };
             if status != WaitStatus::Signalled {
-                self.recorder.violate(format!("S32: {} has missed its old input", holding.job));
+                self.recorder.violate(format!("S32: {} has missed its old input", lease.job));
             }
         }
         self.recorder.count(WAITS_CARRIED_OVER);
-        self.charge(holding).await
+        self.charge(lease).await
     }
 
     /// Starts the step, and ends the attempt with a sleep that it wakes.
-    async fn charge(&self, holding: &LeaseRef) -> Progress {
-        let Some(Verdict::Allowed { .. }) = self.proceed(step(holding, CHARGE, 3)).await else {
+    async fn charge(&self, lease: &LeaseRef) -> Progress {
+        let Some(Verdict::Allowed { .. }) = self.proceed(step(lease, CHARGE, 3)).await else {
             return Progress::New;
         };
-        let sleep = Wait { is_sleep: true, ..wait(holding, SLEEP) };
+        let sleep = Wait { is_sleep: true, ..wait(lease, SLEEP) };
         if self.answer(Command::Wait(Box::new(sleep))).await.is_ok() {
-            _ = self.answer(Command::Signal(Box::new(signal(&holding.job, SLEEP)))).await;
+            _ = self.answer(Command::Signal(Box::new(signal(&lease.job, SLEEP)))).await;
         }
         Progress::Charged
     }
 
-    async fn run_again(&mut self, holding: &LeaseRef) -> Progress {
+    async fn run_again(&mut self, lease: &LeaseRef) -> Progress {
         match self.rng.random_range(0..6) {
-            0 => self.expect_refusal(step(holding, CHARGE, 1)).await,
-            1 => self.end(holding, RunReport { changed: vec![step_name("ch*")], ..report() }).await,
+            0 => self.expect_refusal(step(lease, CHARGE, 1)).await,
+            1 => self.end(lease, RunReport { changed: vec![step_name("ch*")], ..report() }).await,
             2 => {
                 let mut rolled_back = report();
                 rolled_back.called.push((OutcomeKind::Step, step_name(CHARGE)));
-                self.end(holding, rolled_back).await;
+                self.end(lease, rolled_back).await;
             }
-            _ => self.leave_path(holding).await,
+            _ => self.leave_path(lease).await,
         }
         Progress::Charged
     }
 
-    async fn leave_path(&mut self, holding: &LeaseRef) {
-        let refund = step(holding, REFUND, 3);
+    async fn leave_path(&mut self, lease: &LeaseRef) {
+        let refund = step(lease, REFUND, 3);
         self.expect_refusal(Proceed { keeps_lease: true, ..refund.clone() }).await;
         self.expect_refusal(refund).await;
 
         if self.rng.random() {
-            let retry = self.operation(Action::RetryJob(holding.job.clone()));
+            let retry = self.operation(Action::RetryJob(lease.job.clone()));
             if self.answer(retry).await.is_ok() {
                 self.recorder.count(STOPS_RETRIED);
             }
@@ -134,21 +134,21 @@ impl Client {
     }
 
     /// Completes a job whose run has missed nothing.
-    async fn end(&self, holding: &LeaseRef, report: RunReport) {
-        let holding = holding.clone();
+    async fn end(&self, lease: &LeaseRef, report: RunReport) {
+        let lease = lease.clone();
         let end = Proceed {
-            holding: holding.clone(),
+            lease: lease.clone(),
             next: NextCall::End,
             report: Some(report),
             keeps_lease: false,
         };
         match self.proceed(end).await {
             Some(Verdict::Allowed { is_caught_up: true }) => {
-                let complete = Complete { holding, result: None, then: Vec::new() };
+                let complete = Complete { lease, result: None, follow_ups: Vec::new() };
                 _ = self.answer(Command::Complete(complete)).await;
             }
             Some(verdict) => {
-                self.recorder.violate(format!("S34: the end of {} got {verdict:?}", holding.job));
+                self.recorder.violate(format!("S34: the end of {} got {verdict:?}", lease.job));
             }
             None => {}
         }
@@ -175,9 +175,9 @@ impl Client {
 }
 
 /// Asks for the first step of a run.
-pub(super) fn step(holding: &LeaseRef, name: &str, max_attempts: u32) -> Proceed {
+pub(super) fn step(lease: &LeaseRef, name: &str, max_attempts: u32) -> Proceed {
     Proceed {
-        holding: holding.clone(),
+        lease: lease.clone(),
         next: NextCall::Step { name: step_name(name), max_attempts: Some(max_attempts) },
         report: Some(report()),
         keeps_lease: false,

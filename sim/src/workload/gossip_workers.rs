@@ -50,7 +50,7 @@ pub async fn run(
         let environment =
             MemberEnvironment { seed: environment.seed ^ u64::from(port), ..environment.clone() };
         let (_, session) = watch::channel(1);
-        let opened = Gossip::of_worker(options, session, BTreeMap::new(), environment).await;
+        let opened = Gossip::for_worker(options, session, BTreeMap::new(), environment).await;
         let gossip = opened.expect("its port is free, and its host's name is known");
         let work = tokio::task::spawn_local(client.work_with_gossip());
         let life = Duration::from_millis(rng.random_range(1_000..8_000));

@@ -162,7 +162,7 @@ impl Client {
         let payloads = jobs.value.iter_mut().map(|job| &mut job.payload.bytes);
         if self.handle.fill_payloads(payloads).await.is_ok() {
             // A host that is cut off leaves a damaged payload out. The final read must have them all.
-            for job in jobs.value.iter().filter(|job| job.payload.bytes.here().is_some()) {
+            for job in jobs.value.iter().filter(|job| job.payload.bytes.inline_bytes().is_some()) {
                 self.check_payload(&job.id, &job.queue, &job.payload);
             }
         }
@@ -232,7 +232,7 @@ fn payload(mark: &str, len: usize) -> Payload {
 
 /// Checks that a payload is whole. The payload of a kept job is never changed, so it must be that job's own.
 fn check_payload(job: &JobId, queue: &QueueName, payload: &Payload) -> Result<(), String> {
-    match payload.bytes.here().and_then(|bytes| mark_of(bytes)) {
+    match payload.bytes.inline_bytes().and_then(|bytes| mark_of(bytes)) {
         None => Err(format!("the payload of {job} is damaged")),
         Some(mark) if queue.as_str() == KEPT && mark != job.as_str() => {
             Err(format!("{job} has the payload of {mark}"))

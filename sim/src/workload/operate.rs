@@ -110,11 +110,11 @@ impl Client {
             jobs.push(new_job(AGAIN, job));
         }
         _ = self.answer(Command::Add(Add { jobs })).await;
-        for holding in self.claim_unchecked(AGAIN).await {
+        for lease in self.claim_unchecked(AGAIN).await {
             let settle = if self.rng.random_range(0..2) == 0 {
-                Command::Complete(Complete { holding, result: None, then: Vec::new() })
+                Command::Complete(Complete { lease, result: None, follow_ups: Vec::new() })
             } else {
-                Command::Fail(Fail { holding, error: None, retry: Retry::Never })
+                Command::Fail(Fail { lease, error: None, retry: Retry::Never })
             };
             _ = self.answer(settle).await;
         }
@@ -167,12 +167,12 @@ impl Client {
 /// The result that a repeat must get, given the result of the original operation.
 fn as_duplicate(mut response: CommandReply) -> CommandReply {
     match &mut response {
-        CommandReply::Retried { once, .. }
-        | CommandReply::QueueSet { once, .. }
-        | CommandReply::Purged { once, .. }
-        | CommandReply::QueueDeleted(once)
-        | CommandReply::JobChanged(once)
-        | CommandReply::DrainSet(once) => *once = CallEffect::Duplicate,
+        CommandReply::Retried { effect, .. }
+        | CommandReply::QueueSet { effect, .. }
+        | CommandReply::Purged { effect, .. }
+        | CommandReply::QueueDeleted(effect)
+        | CommandReply::JobChanged(effect)
+        | CommandReply::DrainSet(effect) => *effect = CallEffect::Duplicate,
         other => panic!("{other:?} is the result of no operation"),
     }
     response

@@ -38,11 +38,11 @@ impl Client {
                 records.insert(id.clone(), ResumingJobRecord { job, calls: Vec::new() });
                 _ = self.answer(Command::Add(Add { jobs: vec![new_job(&queue, id)] })).await;
             }
-            for holding in held {
-                let Some(record) = records.get_mut(&holding.job) else {
-                    self.add_children(&holding, &queue).await;
-                    self.run_as_workflow(&holding).await;
-                    let (job, names) = (holding.job, vec![name("charge", StepName::parse)]);
+            for lease in held {
+                let Some(record) = records.get_mut(&lease.job) else {
+                    self.add_children(&lease, &queue).await;
+                    self.run_as_workflow(&lease).await;
+                    let (job, names) = (lease.job, vec![name("charge", StepName::parse)]);
                     let cancel = Command::Cancel(Cancel { job: job.clone() });
                     let dependencies = Dependencies::Await;
                     let retry = self.operation(Action::RetryOnly { job, names, dependencies });
@@ -51,21 +51,21 @@ impl Client {
                     }
                     continue;
                 };
-                if !self.run_attempt(&holding, record).await {
+                if !self.run_attempt(&lease, record).await {
                     return;
                 }
                 if record.has_had_all_attempts() {
-                    records.remove(&holding.job);
-                    self.retry_from_second_step(holding.job).await;
+                    records.remove(&lease.job);
+                    self.retry_from_second_step(lease.job).await;
                 }
             }
         }
     }
 
     /// Makes the calls of one attempt, and checks them. Returns whether to go on.
-    async fn run_attempt(&mut self, holding: &LeaseRef, record: &mut ResumingJobRecord) -> bool {
-        for call in record.begin_attempt(holding.token.0) {
-            let response = self.send_resume_call(&holding.job, &call).await;
+    async fn run_attempt(&mut self, lease: &LeaseRef, record: &mut ResumingJobRecord) -> bool {
+        for call in record.begin_attempt(lease.token.0) {
+            let response = self.send_resume_call(&lease.job, &call).await;
             record.calls.push((call, response));
             if !self.pause(1, 3).await {
                 return false;
@@ -90,10 +90,10 @@ impl Client {
 
     /// Makes a call. Returns the response of a success, with the fields that it has in the HTTP API.
     async fn send_resume_call(&self, job: &JobId, call: &ResumeCall) -> Option<Value> {
-        let holding = |token: &u64| LeaseRef { job: job.clone(), token: Token(*token) };
+        let lease = |token: &u64| LeaseRef { job: job.clone(), token: Token(*token) };
         let save = |token, target, value: &u64| {
             Command::Save(Box::new(Save {
-                holding: holding(token),
+                lease: lease(token),
                 target,
                 value: value.to_string().into(),
             }))
@@ -105,7 +105,7 @@ impl Client {
             ResumeCall::Checkpoint(token, number, value) => {
                 save(token, SaveTarget::Checkpoint(*number), value)
             }
-            ResumeCall::Receive(token, topic) => receive(&holding(token), topic),
+            ResumeCall::Receive(token, topic) => receive(&lease(token), topic),
             ResumeCall::Send(topic, value) => message(job, topic, *value),
             ResumeCall::ReadSaved | ResumeCall::ReadState => {
                 let read = self
@@ -126,9 +126,9 @@ impl Client {
 }
 
 /// A wait without topics and without a timeout, which releases the job.
-pub(super) fn wait(holding: &LeaseRef, wait_name: &str) -> Wait {
+pub(super) fn wait(lease: &LeaseRef, wait_name: &str) -> Wait {
     Wait {
-        holding: holding.clone(),
+        lease: lease.clone(),
         name: name(wait_name, StepName::parse),
         timeout_ms: WAIT_TIMEOUT_MS_MAX,
         keeps_lease: false,
@@ -137,15 +137,15 @@ pub(super) fn wait(holding: &LeaseRef, wait_name: &str) -> Wait {
 }
 
 /// A receive that is named after its topic.
-pub(super) fn receive(holding: &LeaseRef, topic: &str) -> Command {
-    let wait = wait(holding, topic);
+pub(super) fn receive(lease: &LeaseRef, topic: &str) -> Command {
+    let wait = wait(lease, topic);
     let topics = vec![wait.name.clone()];
-    Command::WaitWith(Box::new(WorkflowWait { wait, topics, closes: false, wake_in_ms: None }))
+    Command::WorkflowWait(Box::new(WorkflowWait { wait, topics, closes: false, wake_in_ms: None }))
 }
 
 /// A message whose key is its topic.
 pub(super) fn message(job: &JobId, topic: &str, value: u64) -> Command {
-    Command::Send(Box::new(SendMessage {
+    Command::SendMessage(Box::new(SendMessage {
         job: job.clone(),
         topic: name(topic, StepName::parse),
         value: value.to_string().into(),

@@ -30,23 +30,23 @@ impl Client {
         self.act("limits", Action::ConfigureQueue(Box::new(configure))).await;
         self.throttle(queue.clone()).await;
         let (jobs, conditions, modes) = self.unique_jobs(3);
-        let add = AddWithConditions { jobs, conditions, private: BTreeSet::new() };
+        let add = AddWithConditions { jobs, conditions, private_queues: BTreeSet::new() };
         let add = Command::AddUnique(Box::new(AddUnique { add, modes }));
         let first = self.answer(add.clone()).await;
-        for holding in self.claim_unchecked(AGAIN).await {
+        for lease in self.claim_unchecked(AGAIN).await {
             let ms = self.rng.random_range(1..1_000);
-            _ = self.answer(Command::PauseShare(PauseShare { holding: holding.clone(), ms })).await;
+            _ = self.answer(Command::PauseShare(PauseShare { lease: lease.clone(), ms })).await;
             if self.rng.random_range(0..3) == 0 {
-                let pause = PauseShare { holding: holding.clone(), ms: ms.div_ceil(10) };
+                let pause = PauseShare { lease: lease.clone(), ms: ms.div_ceil(10) };
                 _ = self.answer(Command::PauseQueue(pause)).await;
             }
             if self.rng.random_range(0..3) == 0 {
-                self.fail_or_release(holding, ms).await;
+                self.fail_or_release(lease, ms).await;
                 continue;
             }
-            let (then, conditions, modes) = self.unique_jobs(1);
+            let (follow_ups, conditions, modes) = self.unique_jobs(1);
             let with = CompleteWithConditions {
-                complete: Complete { holding, result: None, then },
+                complete: Complete { lease, result: None, follow_ups },
                 conditions,
             };
             _ = self
@@ -78,11 +78,11 @@ impl Client {
     }
 
     /// Fails a job, which `replace` may then supersede, or releases it as unstarted, which refunds its share's rate.
-    async fn fail_or_release(&mut self, holding: LeaseRef, delay_ms: u64) {
+    async fn fail_or_release(&mut self, lease: LeaseRef, delay_ms: u64) {
         let command = if self.rng.random() {
-            Command::Fail(Fail { holding, error: None, retry: Retry::After(delay_ms) })
+            Command::Fail(Fail { lease, error: None, retry: Retry::After(delay_ms) })
         } else {
-            ReleaseWithDetails::undelivered(holding, delay_ms).command()
+            ReleaseWithDetails::undelivered(lease, delay_ms).command()
         };
         _ = self.answer(command).await;
     }
@@ -98,14 +98,12 @@ impl Client {
             conditions: Conditions::default(),
             key: Some(self.rng.random_range(0..1_000)),
         };
-        _ = self.answer(Command::AddTo(Box::new(add))).await;
-        for holding in self.claim_unchecked(AGAIN).await {
+        _ = self.answer(Command::AddToExistingQueue(Box::new(add))).await;
+        for lease in self.claim_unchecked(AGAIN).await {
             let lease_ms = self.rng.random_range(0..2) * 200;
+            _ = self.answer(Command::SetLease(SetLease { lease: lease.clone(), lease_ms })).await;
             _ = self
-                .answer(Command::SetLease(SetLease { holding: holding.clone(), lease_ms }))
-                .await;
-            _ = self
-                .answer(Command::CancelLate(CancelByToken { holding, queue: queue.clone() }))
+                .answer(Command::CancelByToken(CancelByToken { lease, queue: queue.clone() }))
                 .await;
         }
     }

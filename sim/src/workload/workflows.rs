@@ -13,10 +13,10 @@ use super::{Client, name, new_job};
 impl Client {
     /// Adds two pages of children to a leased job and to a new batch, and cancels the batch. No worker takes the children, so only
     /// cancelled or dropped sets end them.
-    pub(super) async fn add_children(&mut self, holding: &LeaseRef, queue: &str) {
+    pub(super) async fn add_children(&mut self, lease: &LeaseRef, queue: &str) {
         let (batch, queue) = (name(&self.fresh_name(), JobId::parse), format!("{queue}.children"));
         for (parent, owner) in [
-            (holding.job.clone(), SetOwner::Lease(holding.token)),
+            (lease.job.clone(), SetOwner::Lease(lease.token)),
             (batch.clone(), SetOwner::Batch(name(&queue, QueueName::parse))),
         ] {
             for offset in 0..2 {
@@ -31,7 +31,7 @@ impl Client {
                     add: AddWithConditions {
                         jobs,
                         conditions: Vec::new(),
-                        private: BTreeSet::new(),
+                        private_queues: BTreeSet::new(),
                     },
                 };
                 _ = self.answer(Command::AddChildren(Box::new(page))).await;
@@ -41,11 +41,16 @@ impl Client {
     }
 
     /// Runs one attempt of a job that no checker follows. It ends with a restart or a failure, and leaves a message unread.
-    pub(super) async fn run_as_workflow(&self, holding: &LeaseRef) {
+    pub(super) async fn run_as_workflow(&self, lease: &LeaseRef) {
         let [step, topic] = ["charge", "chat"].map(|it| name(it, StepName::parse));
         let send = |key: &str| {
-            let (job, topic) = (holding.job.clone(), topic.clone());
-            Command::Send(Box::new(SendMessage { job, topic, value: "1".into(), key: key.into() }))
+            let (job, topic) = (lease.job.clone(), topic.clone());
+            Command::SendMessage(Box::new(SendMessage {
+                job,
+                topic,
+                value: "1".into(),
+                key: key.into(),
+            }))
         };
         let target = SaveTarget::StepError(StepFailure {
             name: step.clone(),
@@ -55,7 +60,7 @@ impl Client {
             retry_in_ms: None,
         });
         let wait = Wait {
-            holding: holding.clone(),
+            lease: lease.clone(),
             name: topic.clone(),
             timeout_ms: 0,
             keeps_lease: true,
@@ -63,16 +68,16 @@ impl Client {
         };
         let receive =
             WorkflowWait { wait, topics: vec![topic.clone()], closes: false, wake_in_ms: None };
-        let end = if holding.token.0.is_multiple_of(3) {
-            Command::Fail(Fail { holding: holding.clone(), error: None, retry: Retry::Interrupted })
+        let end = if lease.token.0.is_multiple_of(3) {
+            Command::Fail(Fail { lease: lease.clone(), error: None, retry: Retry::Interrupted })
         } else {
-            Command::Restart(Box::new(Restart { holding: holding.clone(), value: "1".into() }))
+            Command::Restart(Box::new(Restart { lease: lease.clone(), value: "1".into() }))
         };
         for command in [
             send("read"),
-            Command::WaitWith(Box::new(receive)),
-            Command::Save(Box::new(Save { holding: holding.clone(), target, value: "no".into() })),
-            Command::MarkAttempt(holding.clone(), AttemptMark::Forget(vec![step])),
+            Command::WorkflowWait(Box::new(receive)),
+            Command::Save(Box::new(Save { lease: lease.clone(), target, value: "no".into() })),
+            Command::MarkAttempt(lease.clone(), AttemptMark::Forget(vec![step])),
             end,
             send("unread"),
         ] {

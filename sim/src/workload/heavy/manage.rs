@@ -73,7 +73,7 @@ impl Client {
         let first: u64 = self.rng.random_range(0..1_000);
         let job = |number| ArchivedJob { number: JobNumber(number), id: id.clone(), parent: None };
         let jobs = (first..first + 100).map(job).collect();
-        let erase = EraseArchived { asked: self.fresh_name().into(), jobs };
+        let erase = EraseArchived { filter_text: self.fresh_name().into(), jobs };
         self.try_to(Action::EraseArchived(Box::new(erase))).await;
     }
 
@@ -94,10 +94,10 @@ impl Client {
         if found.is_empty() {
             return;
         }
-        let (asked, states) = (self.fresh_name().into(), vec![state]);
+        let (filter_text, states) = (self.fresh_name().into(), vec![state]);
         let jobs = found.into_iter().map(|(number, _)| number).collect();
-        let on = BulkCommand { asked, jobs, states, action, by: None, next: None };
-        self.try_to(Action::OnJobs(Box::new(on))).await;
+        let on = BulkCommand { filter_text, jobs, states, action, by: None, next: None };
+        self.try_to(Action::Bulk(Box::new(on))).await;
     }
 
     /// Finds a job of one of the filled queues.
@@ -130,7 +130,7 @@ impl Client {
         let now_ms = true_wall_ms();
         let set = SetSchedule {
             schedule: schedule.clone(),
-            times: Recurrence::Every(PERIOD_MS),
+            recurrence: Recurrence::Every(PERIOD_MS),
             job: self.job(texts),
             conditions: Conditions::default(),
             missed: MissedRunPolicy::All(missed),
@@ -170,7 +170,7 @@ impl Client {
             1 => {
                 let jobs_max = Some(self.rng.random_range(10_000..20_000));
                 let bounds = SetDeadLetterLimits { jobs_max, bytes_max: None };
-                self.try_to(Action::BoundDeadLetters(bounds)).await;
+                self.try_to(Action::SetDeadLetterLimits(bounds)).await;
                 let retention_ms = self.rng.random_range(3_600_000..7_200_000);
                 self.try_to(Action::SetRetention(SetRetention {
                     retention_ms,
@@ -207,7 +207,7 @@ impl Client {
             left_out: 0,
         };
         self.try_to(Action::CreateToken(Box::new(create))).await;
-        self.try_to(Action::NoteTokenUse { secret, is_exposed: false }).await;
+        self.try_to(Action::RecordTokenUse { secret, is_exposed: false }).await;
         self.try_to(Action::Audit(vec![call])).await;
         self.try_to(Action::RevokeToken(token)).await;
     }
