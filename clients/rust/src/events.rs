@@ -105,14 +105,7 @@ impl Client {
     pub fn events(&self, request: EventsRequest) -> Events {
         let options = self.transport.options();
         let trust = self.transport.trust.clone();
-        Events {
-            options,
-            trust,
-            request: request,
-            open: None,
-            lost_at: Instant::now(),
-            listened_at: None,
-        }
+        Events { options, trust, request, open: None, lost_at: Instant::now(), listened_at: None }
     }
 }
 

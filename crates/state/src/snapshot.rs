@@ -710,7 +710,7 @@ impl State {
             }
             Record::RetryPolicy { queue, policy, notes } => {
                 self.restore_setting(&queue, |record| {
-                    (record.retry_policy, record.notes) = (policy, notes)
+                    (record.retry_policy, record.notes) = (policy, notes);
                 });
             }
             Record::ShareTimes { queue, share, times } => {

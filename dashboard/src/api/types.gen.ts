@@ -109,10 +109,6 @@ export type Backoff = {
   max_ms?: DurationMs;
 };
 
-export type BulkVerb = "retry" | "cancel" | "discard" | "change";
-
-export type BulkStatus = "retried" | "cancelled" | "discarded" | "changed";
-
 export type BulkRequest = {
   after?: string;
   by?: string;
@@ -140,12 +136,16 @@ export type BulkResponse = {
   work_ids?: Array<JobId>;
 };
 
+export type BulkStatus = "retried" | "cancelled" | "discarded" | "changed";
+
 export type BulkSummary = {
   children: number;
   counted_at_ms: number;
   dependent_ids: Array<JobId>;
   dependents: number;
 };
+
+export type BulkVerb = "retry" | "cancel" | "discard" | "change";
 
 export type CancelRequest = {
   work_id: JobId;

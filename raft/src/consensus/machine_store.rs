@@ -225,15 +225,15 @@ impl RaftStateMachine<TypeConfig> for MachineStore {
             });
             async {
                 let (id, command, decoding, responder) = started?;
-                let decoded = decoding.await?;
-                Ok::<_, io::Error>((id, command, decoded, responder))
+                let payload = decoding.await?;
+                Ok::<_, io::Error>((id, command, payload, responder))
             }
         });
 
         // Decode one entry ahead while the current one is applied.
         let mut entries = pin!(entries.buffered(2));
         while let Some(next) = entries.next().await {
-            let (id, command, decoded, responder) = next?;
+            let (id, command, payload, responder) = next?;
             self.wait_for_files().await?;
 
             // The machine, its position and the history change under one lock.
@@ -242,7 +242,7 @@ impl RaftStateMachine<TypeConfig> for MachineStore {
                     MachinePanicReporter { failure: &self.failure, activity: "apply an entry" };
                 let mut applied = self.write();
                 applied.last = Some(id);
-                let outcome = match decoded {
+                let outcome = match payload {
                     DecodedEntry::None => ApplyOutcome::default(),
                     DecodedEntry::Machine(entry) => {
                         let previous_version = applied.machine.version();
@@ -328,8 +328,8 @@ fn decode_entry(
             Ok(DecodedEntry::Membership(StoredMembership::new(Some(id), membership)))
         }
         EntryPayload::Normal(command) => {
-            let decoded = decoder(id.index, &command.0);
-            decoded.map(DecodedEntry::Machine).map_err(|error| cannot_apply(id.index, &error))
+            let payload = decoder(id.index, &command.0);
+            payload.map(DecodedEntry::Machine).map_err(|error| cannot_apply(id.index, &error))
         }
     };
 

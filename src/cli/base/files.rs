@@ -121,7 +121,7 @@ impl DirectoryOwner {
         let (metadata, known) = (ancestor.metadata().ok()?, entries(&ancestor).ok()?);
         let (user, group) = (metadata.uid(), metadata.gid());
         (geteuid().is_root() && user != 0).then_some(Self {
-            ancestor: ancestor,
+            ancestor,
             known,
             directory,
             user,

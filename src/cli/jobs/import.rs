@@ -95,7 +95,7 @@ struct FinishedBatch {
 async fn oldest_response(under_way: &mut VecDeque<SentBatch>) -> Option<FinishedBatch> {
     let response = (&mut under_way.front_mut()?.response).await;
     let SentBatch { lines, ids, .. } = under_way.pop_front()?;
-    Some(FinishedBatch { lines, ids, response: response })
+    Some(FinishedBatch { lines, ids, response })
 }
 
 impl Import {
@@ -293,7 +293,7 @@ fn send(session: &Session, batch: Batch, successes: Arc<AtomicU64>) -> SentBatch
             }
         }
     });
-    SentBatch { lines: batch.lines, ids, response: response }
+    SentBatch { lines: batch.lines, ids, response }
 }
 
 /// The work of the thread that reads ahead.

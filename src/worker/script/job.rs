@@ -70,7 +70,7 @@ impl ScriptJob<'_> {
         let (had_unsaved, has_new) = (!entries.is_empty(), new.is_some());
         match new {
             Some(Entry::Checkpoint(_)) => {
-                entries.retain(|entry| !matches!(entry, Entry::Checkpoint(_)))
+                entries.retain(|entry| !matches!(entry, Entry::Checkpoint(_)));
             }
             Some(Entry::WaitEnd(_)) if !had_unsaved => return Ok(true),
             _ => {}

@@ -1,6 +1,8 @@
 //! The HTTP contract, over real sockets with one or three nodes: each call, each row of the error table, and hostile
 //! or careless clients.
 
+#![expect(clippy::unwrap_used, reason = "in a test an unwrap is an assertion")]
+
 mod access;
 mod add;
 mod admin;

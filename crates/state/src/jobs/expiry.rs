@@ -16,7 +16,7 @@ impl State {
         self.clock = self.clock.max(stamp.clock);
         self.wall = stamp.wall;
         let mut steps_left = self.limits.steps_max;
-        self.take_steps(&mut steps_left, |state| state.step());
+        self.take_steps(&mut steps_left, Self::step);
         steps_left
     }
 

@@ -122,7 +122,7 @@ impl State {
         }
         let conditional = has_conditions.then(|| Box::new(conditional));
         self.edit_size(number, |job| {
-            job.optional_fields.get_or_insert_default().conditions = conditional
+            job.optional_fields.get_or_insert_default().conditions = conditional;
         });
 
         if let Some(worker) = before.holder() {

@@ -159,7 +159,7 @@ pub(crate) struct Job {
     /// The revision that brought the payload, if the owner of the state stores it.
     pub(crate) payload_rev: Option<u64>,
     /// As it was added: what another add under its id is compared with.
-    pub(crate) new_job: NewJob,
+    pub(crate) as_added: NewJob,
     /// Whether a token for some queues added it.
     pub(crate) is_local: bool,
     pub(crate) is_batch: bool,
@@ -525,7 +525,7 @@ impl Model {
     /// What was added under this id, and what has become of it, as far as the caller may know.
     fn known(&self, id: &JobId) -> Option<(&NewJob, JobState)> {
         let job = self.jobs.iter().find(|job| job.new.id == *id);
-        job.map(|job| (&job.new_job, job.state_seen()))
+        job.map(|job| (&job.as_added, job.state_seen()))
             .or_else(|| self.grave_of(id).map(|grave| (&grave.new, grave.state)))
             .filter(|_| !self.is_hidden(id))
     }

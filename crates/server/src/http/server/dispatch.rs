@@ -213,9 +213,7 @@ impl Dispatcher {
         if let Some(caller) = &known_caller {
             self.server.rate_limits.add_bytes(caller, path, whole_bytes(&response) as u64);
         }
-        let successes = route.filter(|route| route.method == method).map(|route| &route.successes);
-        let elapsed = arrived_at.elapsed();
-        self.server.http_metrics.record_response(&method, path, successes, &response, elapsed);
+        self.record_response(&method, route, &response, arrived_at);
 
         self.announce_close(&mut response, version, is_last);
         if sqs_route.is_some() {
@@ -223,6 +221,19 @@ impl Dispatcher {
         }
         self.stamp(response.headers_mut(), id);
         TrackedBody::wrap(response, in_flight)
+    }
+
+    fn record_response(
+        &self,
+        method: &Method,
+        route: Option<&Route>,
+        response: &Response,
+        arrived_at: Instant,
+    ) {
+        let path = route.map_or("none", |route| route.path);
+        let successes = route.filter(|route| route.method == method).map(|route| &route.successes);
+        let elapsed = arrived_at.elapsed();
+        self.server.http_metrics.record_response(method, path, successes, response, elapsed);
     }
 
     /// The route of a request. A call in the XML protocol of SQS may have no header that shows it.

@@ -177,21 +177,21 @@ impl ClaimsAtLeader {
         waiter.set_standby(Some((standby, claimant.caller.clone())));
 
         let mut proposed = pin!(receiver.outcome());
-        let (waited, attempt) = tokio::select! {
+        let (wait_result, attempt) = tokio::select! {
             biased;
-            waited = self.wait_in(waiter, route, claimant, until) => {
+            wait_result = self.wait_in(waiter, route, claimant, until) => {
                 // If the claim is in an entry already, its jobs must still be delivered or
                 // released.
                 waiter.set_standby(None);
                 let unknown = Some(Err(AttemptError::Unknown));
-                (waited, timeout_at(deadline, proposed).await.unwrap_or(unknown))
+                (wait_result, timeout_at(deadline, proposed).await.unwrap_or(unknown))
             }
             attempt = &mut proposed => (Ok(()), attempt),
         };
 
         match attempt.transpose()?.map(|outcomes| self.grants.response_of(outcomes)) {
             Some(outcome) if !has_no_jobs(&outcome) => Ok(Some(outcome)),
-            _ => waited.map(|()| None),
+            _ => wait_result.map(|()| None),
         }
     }
 

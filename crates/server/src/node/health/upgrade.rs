@@ -150,10 +150,10 @@ impl UpgradeTracker {
         while let Some(Ok((peer, response))) = notices.join_next().await {
             match response {
                 Ok(Response::Readiness(readiness)) => {
-                    self.peer_versions.record_readiness(peer.id, readiness)
+                    self.peer_versions.record_readiness(peer.id, readiness);
                 }
                 Ok(_) | Err(NoResponse::Unreadable(_)) => {
-                    self.peer_versions.record_readiness(peer.id, DECLINED)
+                    self.peer_versions.record_readiness(peer.id, DECLINED);
                 }
                 // The peer is down.
                 Err(NoResponse::Unreachable | NoResponse::Lost) => {}

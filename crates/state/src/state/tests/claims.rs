@@ -79,7 +79,7 @@ fn totals_cost_no_more_for_any_number_of_jobs() {
     let cost = |others: u32| {
         let fixture = bench_with_others(others);
         fastest(|| {
-            (0..100).for_each(|_| assert_eq!(fixture.state.totals().total, u64::from(others)))
+            (0..100).for_each(|_| assert_eq!(fixture.state.totals().total, u64::from(others)));
         })
     };
     let (few, many) = (cost(20), cost(20_000));

@@ -338,7 +338,7 @@ impl Model {
             number: self.added,
             new: new.clone(),
             payload_rev: self.stored_as(new),
-            new_job: self.content(new),
+            as_added: self.content(new),
             is_local: self.restriction.is_some() || self.adds_local_jobs,
             is_batch: false,
             edits: Vec::new(),

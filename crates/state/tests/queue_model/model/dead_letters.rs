@@ -91,7 +91,7 @@ impl Model {
         self.graves.push(Grave {
             is_dropped: false,
             dead_letter_of: job.dead_letter_of().filter(|_| keeps_mark).cloned(),
-            new: job.new_job,
+            new: job.as_added,
             queue: (self.version >= 6).then_some(job.new.queue),
             held_to: job.held_to,
             state: job.phase,

@@ -20,7 +20,7 @@ impl Model {
         }
         let in_one_queue = match self.ignored {
             Some(Rule::LocalGroups) => true,
-            Some(Rule::MovesChangeLines) => one.new_job.queue == other.new_job.queue,
+            Some(Rule::MovesChangeLines) => one.as_added.queue == other.as_added.queue,
             Some(Rule::OneLineInAQueue) if one.is_local != other.is_local => false,
             _ => one.new.queue == other.new.queue,
         };

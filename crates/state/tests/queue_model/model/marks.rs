@@ -60,7 +60,7 @@ impl Model {
             return None;
         }
         match self.position_of(id).map(|at| &self.jobs[at]) {
-            Some(job) => (!self.is_outdated(job)).then_some(&job.new_job),
+            Some(job) => (!self.is_outdated(job)).then_some(&job.as_added),
             None => self.grave_of(id).map(|grave| &grave.new),
         }
     }

@@ -287,7 +287,7 @@ impl Model {
                 self.remove_outdated(&batch.id);
                 let at = self.add_one(&batch, &Conditions::default(), &page.add.private_queues);
                 let job = &mut self.jobs[at];
-                (job.new_job, job.is_batch, job.waiting) =
+                (job.as_added, job.is_batch, job.waiting) =
                     (requested, true, Some(page.name.clone()));
                 Ok(at)
             }

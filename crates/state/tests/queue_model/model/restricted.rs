@@ -78,7 +78,7 @@ impl Model {
         }
         let what = match self.position_of(&job.id).map(|at| &self.jobs[at]) {
             Some(other) if self.is_outdated(other) => "id of a foreign dead letter",
-            Some(other) if other.new_job == *job => "id of the same job, moved to a foreign queue",
+            Some(other) if other.as_added == *job => "id of the same job, moved to a foreign queue",
             Some(_) => "id of a foreign job",
             None => "id of a foreign tombstone",
         };

@@ -186,7 +186,8 @@ impl Model {
         let Some(at) = into else {
             self.remove_outdated(&new.id);
             let at = self.add_one(&new, held_to, private);
-            (self.jobs[at].new_job.delay, self.jobs[at].not_before) = (requested.delay, not_before);
+            (self.jobs[at].as_added.delay, self.jobs[at].not_before) =
+                (requested.delay, not_before);
             return reply(&new, self.jobs[at].phase, CallEffect::First);
         };
         if replaces {
@@ -239,8 +240,8 @@ impl Model {
             (new.tags["unique"].len() > 256, "merged by a long key"),
             (holders.first() != Some(&at), "merged into the newest of several jobs"),
             (holders.last() != Some(&at), "merged into an older job that hasn't started"),
-            (job.new.queue != job.new_job.queue, "merged into a job that has moved"),
-            (!job.new_job.tags.contains_key("unique"), "merged into a job that got its tag later"),
+            (job.new.queue != job.as_added.queue, "merged into a job that has moved"),
+            (!job.as_added.tags.contains_key("unique"), "merged into a job that got its tag later"),
             (
                 job.used == 0 && !job.attempts.is_empty(),
                 "merged into a job whose attempts don't count",

@@ -265,7 +265,7 @@ mod tests {
     fn a_lagging_voter_is_named() {
         let of = |to_spare| {
             of_three(|observations| {
-                (observations.lagging, observations.to_spare) = (vec![lags("n3")], to_spare)
+                (observations.lagging, observations.to_spare) = (vec![lags("n3")], to_spare);
             })
         };
         let [problem] = &problems(&of(Some(0)))[..] else { panic!("one") };

@@ -48,7 +48,7 @@ fn families_finish_on_a_full_queue_within_its_bound() {
     {
         let mut fixture = limited(600, roots);
         (0..roots).for_each(|number| {
-            _ = fixture.add(job_in(&format!("r{number}"), "kids", "t", 50)).unwrap()
+            _ = fixture.add(job_in(&format!("r{number}"), "kids", "t", 50)).unwrap();
         });
         fixture.configure("kids", |configure| configure.set.max_jobs = Patch::Clear);
         fixture

@@ -81,7 +81,7 @@ const WORKFLOWS: &[Workload] = &[
     ("1,000 messages", |fed| resume(fed, 3, 1000, |n, lease| send(n, lease, 1))),
     ("long messages", |fed| resume(fed, 100, 10, |n, lease| send(n, lease, 1000))),
     ("a receive of 16 topics", |fed| {
-        resume(fed, MANY, 1, |n, lease| receive(n, lease, 16, DAY_MS))
+        resume(fed, MANY, 1, |n, lease| receive(n, lease, 16, DAY_MS));
     }),
     ("receives that timed out", |fed| resume(fed, 50, 100, |n, lease| receive(n, lease, 1, 0))),
     ("read messages", |fed| resume(fed, 50, 200, chat)),
