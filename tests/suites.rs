@@ -12,7 +12,8 @@ fn ci_runs_the_tests_of_every_crate() {
     assert!(read("README.md").contains("<!-- tests -->\n```sh\ncargo test --workspace\n"));
     for manifest in files("").iter().filter(|file| file.ends_with("Cargo.toml")) {
         let folder = manifest.parent().unwrap().to_str().unwrap();
-        let member = if folder.starts_with("crates/") { "crates/*" } else { folder };
+        let is_in_crates = Path::new(folder).parent() == Some(Path::new("crates"));
+        let member = if is_in_crates { "crates/*" } else { folder };
         if folder.is_empty() || members.contains(&format!("\"{member}\"")) {
             for setting in ["test = false", "autotests = false", "required-features"] {
                 let is_set = read(manifest).lines().any(|line| line.starts_with(setting));

@@ -136,7 +136,7 @@ impl LogContents {
     }
 }
 
-/// Returns random records that can follow `shown`.
+/// Returns random records that can follow `contents`.
 fn random_records(rng: &mut StdRng, contents: &LogContents, options: LogOptions) -> Vec<Record> {
     let bytes_max = usize::try_from(options.segment_bytes / 6).unwrap();
     let mut contents = contents.clone();

@@ -104,7 +104,7 @@ pub(super) enum Command {
     /// Name the steps that a deploy has added, removed or renamed.
     Changed(changed::ChangedArgs),
     /// Send a message to a workflow's mailbox.
-    SendMessage(send::SendArgs),
+    Send(send::SendArgs),
     /// End a job's sleep early.
     Wake(wake::WakeArgs),
     /// Cancel jobs.

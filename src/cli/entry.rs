@@ -160,7 +160,7 @@ fn run(
             }
             Command::ContinueAsNew(args) => args.run(&session, environment).await,
             Command::Changed(args) => args.run(&session, environment).await,
-            Command::SendMessage(args) => interruptible(args.run(&session)).await,
+            Command::Send(args) => interruptible(args.run(&session)).await,
             Command::Wake(args) => interruptible(args.run(&session)).await,
             Command::Signal(args) => Err(args.failure()),
             Command::Cancel(args) => interruptible(args.run(&session)).await,

@@ -150,7 +150,7 @@ fn addresses(text: &str) -> Result<Vec<String>, String> {
     let count = parse::list(text).count();
     let parse = |(n, text): (u32, _)| {
         address::base_url(text)
-            .map_err(|base_url| if count > 1 { format!("item {n}: {base_url}") } else { base_url })
+            .map_err(|error| if count > 1 { format!("item {n}: {error}") } else { error })
     };
     let addresses = (1..).zip(parse::list(text)).map(parse).collect::<Result<Vec<_>, _>>()?;
     if addresses.is_empty() { Err("must name at least one server".into()) } else { Ok(addresses) }

@@ -25,7 +25,7 @@ pub fn is_token(word: &str) -> bool {
 
 /// The length of the secret at the end of a token of a cluster.
 fn secret_in(word: &str) -> Option<usize> {
-    let token = AccessToken::from_cluster(&format!("Bearer {word}"))?;
+    let token = AccessToken::from_authorization_header(&format!("Bearer {word}"))?;
     let secret = token.secret();
     let is_random = secret.bytes().all(|byte| byte.is_ascii_alphanumeric());
     (is_random && secret.len() >= SECRET_CHARACTERS_MIN).then_some(secret.len())

@@ -44,7 +44,8 @@ pub(super) fn refusal_timeout(
 
 /// Whether a refusal means that this token is revoked or has expired. A token of an access file may be accepted again.
 pub(super) fn has_ended(error: &ClientError, token: &AccessToken) -> bool {
-    error.is_unauthorized() && AccessToken::from_cluster(&token.credentials()).is_some()
+    error.is_unauthorized()
+        && AccessToken::from_authorization_header(&token.credentials()).is_some()
 }
 
 /// Whether a refused call may succeed later, after a change of the access tokens or of a proxy that responds instead of the

@@ -138,9 +138,9 @@ fn has_members(group: u32) -> bool {
 
 /// A list of processes that was read after this call began.
 async fn shared_list() -> Option<Arc<[Process]>> {
-    let requested = Instant::now();
+    let requested_at = Instant::now();
     let mut newest = NEWEST.lock().await;
-    if let Some(newest) = newest.as_ref().filter(|newest| newest.started > requested) {
+    if let Some(newest) = newest.as_ref().filter(|newest| newest.started > requested_at) {
         return Some(Arc::clone(&newest.processes));
     }
 

@@ -68,13 +68,13 @@ async fn play(name: &str, script: &Value) {
         !servers.iter().any(Server::is_misused),
         "{name}: a request in clear, or without the token"
     );
-    let responses: Vec<_> = servers.iter().flat_map(Server::calls).collect();
+    let calls: Vec<_> = servers.iter().flat_map(Server::calls).collect();
     if let Some(requests) = script["requests"].as_u64() {
-        assert_eq!(responses.len() as u64, requests, "{name}: {responses:?}");
+        assert_eq!(calls.len() as u64, requests, "{name}: {calls:?}");
     }
     if let Some(location) = script["all_have"].as_str() {
         let location = format!("/{}", location.replace('.', "/"));
-        let same: Vec<_> = responses.iter().map(|(_, body)| body.pointer(&location)).collect();
+        let same: Vec<_> = calls.iter().map(|(_, body)| body.pointer(&location)).collect();
         assert!(
             same[0].is_some() && same.iter().all(|value| *value == same[0]),
             "{name}: {same:?}"

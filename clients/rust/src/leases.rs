@@ -280,9 +280,9 @@ impl LeasesInner {
         }
     }
 
-    /// Updates the leases after a response to a request that was sent at `asked`.
-    fn record(&self, response: &HeartbeatResponse, requested: Duration) {
-        self.change(|table| table.record(response, requested));
+    /// Updates the leases after a response to a request that was sent at `sent_at`.
+    fn record(&self, response: &HeartbeatResponse, sent_at: Duration) {
+        self.change(|table| table.record(response, sent_at));
         self.status.send_if_modified(|status| {
             let is_new = status.error.is_some() || status.drain != response.drain;
             *status = HeartbeatStatus { drain: response.drain, error: None };

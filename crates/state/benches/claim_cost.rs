@@ -226,9 +226,9 @@ fn time_large_claims() {
     });
 }
 
-fn time_beside(what: &str, sizes: [u64; 2], position_of: fn(&str, NewJob) -> NewJob) {
+fn time_beside(what: &str, sizes: [u64; 2], place_job: fn(&str, NewJob) -> NewJob) {
     let medians = sizes.map(|size| {
-        let mut times: Vec<_> = (0..ROUNDS).map(|_| time_large_claim(size, position_of)).collect();
+        let mut times: Vec<_> = (0..ROUNDS).map(|_| time_large_claim(size, place_job)).collect();
         times.sort_unstable();
         times[times.len() / 2]
     });
@@ -242,13 +242,13 @@ fn time_beside(what: &str, sizes: [u64; 2], position_of: fn(&str, NewJob) -> New
 
 /// Each type or queue has so many jobs that the claim empties none.
 #[expect(clippy::disallowed_methods, reason = "a benchmark reads the clock")]
-fn time_large_claim(size: u64, position_of: fn(&str, NewJob) -> NewJob) -> Duration {
+fn time_large_claim(size: u64, place_job: fn(&str, NewJob) -> NewJob) -> Duration {
     let (mut state, mut load) = (State::default(), Load::default());
     state.apply(load.entry(vec![Command::SwitchVersion(Version(VERSION))]));
     add_with(&mut state, &mut load, size + u64::from(CLAIM_MAX), |number, job| {
         let job = NewJob { queue: queue("work"), work_type: kind("target"), priority: 50, ..job };
         (
-            position_of(&format!("n{}", number % size), job),
+            place_job(&format!("n{}", number % size), job),
             Some(Conditions { share: Some(share(0)), ..Conditions::default() }),
         )
     });

@@ -275,7 +275,7 @@ impl State {
             next_clock,
             limited_queues.next_window(),
             self.next_tombstone_at(),
-            self.next_forgotten(),
+            self.next_forget_time(),
         ];
         let on_clock = on_clock.into_iter().chain([
             ready.reservations.ends_at(),

@@ -117,7 +117,7 @@ impl AccessToken {
 
     /// The token in the header `Authorization`, if it looks like one that a cluster keeps. The pin is left out, because it
     /// changes with the cluster key.
-    pub fn from_cluster(credentials: &str) -> Option<Self> {
+    pub fn from_authorization_header(credentials: &str) -> Option<Self> {
         let (scheme, given) = credentials.split_at_checked(SCHEME.len())?;
         let given = Self::from_text(given.to_owned()).without_pin();
         let is_of_cluster =
@@ -212,9 +212,12 @@ mod tests {
         for pin in ["a".repeat(52), "b".repeat(52)] {
             let pinned = token.with_pin(&pin);
             assert_eq!(pinned.pin(), Some(&*pin));
-            assert_eq!(AccessToken::from_cluster(&pinned.credentials()), Some(token.clone()));
+            assert_eq!(
+                AccessToken::from_authorization_header(&pinned.credentials()),
+                Some(token.clone())
+            );
         }
-        assert_eq!(AccessToken::from_cluster(&token.credentials()), Some(token));
+        assert_eq!(AccessToken::from_authorization_header(&token.credentials()), Some(token));
     }
 
     #[test]
@@ -237,9 +240,9 @@ mod tests {
     fn a_token_of_a_cluster_is_distinguished_from_others() {
         let token = AccessToken::generate();
         assert!(token.is_long_secret() && token != AccessToken::generate());
-        assert_eq!(AccessToken::from_cluster(&token.credentials()), Some(token));
+        assert_eq!(AccessToken::from_authorization_header(&token.credentials()), Some(token));
         for other in ["", "Bearer", "Bearer 0123456789abcdef", "Basic cTBfYTpi"] {
-            assert_eq!(AccessToken::from_cluster(other), None, "{other}");
+            assert_eq!(AccessToken::from_authorization_header(other), None, "{other}");
         }
     }
 

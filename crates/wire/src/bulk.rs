@@ -333,7 +333,7 @@ impl Serialize for BulkSelection {
 const NOT_EMPTY: &str = "must not be empty; leave it out to mean any";
 
 impl BulkRequest {
-    /// Reads a body without `where.work_ids`. [`BulkAmong`] reads any body.
+    /// Reads a body without `where.work_ids`. [`BulkSelection`] reads any body.
     pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
         Self::read(body, |_| Ok(()))
     }

@@ -106,7 +106,7 @@ pub(super) fn parse<T: DeserializeOwned>(raw: &RawValue) -> Option<T> {
     if is_oversized(raw) { None } else { serde_json::from_str(raw.get()).ok() }
 }
 
-/// Like [`parse`]. The error says that the field must be `wanted`.
+/// Like [`parse`]. The error says that the field must be `expected`.
 fn parse_or_explain<T: DeserializeOwned>(
     raw: &RawValue,
     name: &str,
@@ -240,7 +240,7 @@ impl<'body> Fields<'body> {
     }
 
     /// Takes a value of any type that serde reads. `null` counts as absent. The error for other values says that it
-    /// must be `wanted`.
+    /// must be `expected`.
     pub(super) fn value<T: DeserializeOwned>(
         &mut self,
         name: &str,

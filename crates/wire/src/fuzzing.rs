@@ -68,8 +68,8 @@ pub fn bodies(bytes: &[u8]) {
     _ = UsageQuery::parse(Some(text));
     _ = AuditQuery::parse(Some(text));
     _ = GetScheduleQuery::parse(Some(text));
-    if let Some(token) = AccessToken::from_cluster(text) {
-        assert_eq!(AccessToken::from_cluster(&token.credentials()), Some(token));
+    if let Some(token) = AccessToken::from_authorization_header(text) {
+        assert_eq!(AccessToken::from_authorization_header(&token.credentials()), Some(token));
     }
 }
 

@@ -34,7 +34,7 @@ pub(super) fn with_worker(schema: &mut Schema) {
     }
 }
 
-/// Adds `work_ids` and `retrying` to the schema of the conditions of a bulk action: [`crate::BulkAmong`] reads them.
+/// Adds `work_ids` and `retrying` to the schema of the conditions of a bulk action: [`crate::BulkSelection`] reads them.
 pub(super) fn with_work_ids(schema: &mut Schema) {
     let ids = json_schema!({
         "type": "array",

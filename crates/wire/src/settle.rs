@@ -1,6 +1,6 @@
 //! Calls of workers that hold jobs. Each call has the job's id and the token from the claim.
 //!
-//! These calls accept texts that other calls reject ([`text::of_report`]). If a report were rejected, the job would
+//! These calls accept texts that other calls reject ([`text::report_text`]). If a report were rejected, the job would
 //! stay claimed until its lease expires.
 
 use schemars::JsonSchema;

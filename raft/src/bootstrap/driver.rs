@@ -67,7 +67,7 @@ pub(crate) struct Bootstrapper {
     blocking: BlockingExecutor,
     mode: BootstrapMode,
     record: Mutex<BootstrapRecord>,
-    /// Addresses to ask in addition to those in `how`, learned while running; at most [`KNOWN_MAX`].
+    /// Addresses to ask in addition to those in `mode`, learned while running; at most [`KNOWN_MAX`].
     learned: std::sync::Mutex<BTreeSet<String>>,
     known_peers: std::sync::Mutex<BTreeMap<PeerId, KnownPeer>>,
     /// Whether this run has asked all its initial addresses. Before that, it makes no new promise,

@@ -282,8 +282,8 @@ async fn serve(
             frame = link.reader.next() => {
                 deliver_response(frame?, in_flight);
                 *has_answered = true;
-                received = Instant::now();
-                used = received;
+                last_received_at = Instant::now();
+                used = last_received_at;
             }
             request = requests.recv(), if may_take => {
                 let Some(request) = request else { return Ok(()) };
@@ -296,7 +296,7 @@ async fn serve(
                 if in_flight.is_empty() {
                     return Ok(());
                 }
-                drop_expired(in_flight, grace, received)?;
+                drop_expired(in_flight, grace, last_received_at)?;
                 next_check = Instant::now() + grace;
             }
         }
@@ -309,11 +309,11 @@ async fn serve(
 fn drop_expired(
     in_flight: &mut InFlight,
     grace: Duration,
-    received: Instant,
+    last_received_at: Instant,
 ) -> Result<(), FrameError> {
     let overdue = Instant::now().checked_sub(grace);
     let is_overdue = |sent: &SentRequest| overdue.is_some_and(|overdue| sent.deadline < overdue);
-    if in_flight.values().any(|sent| is_overdue(sent) && received < sent.at) {
+    if in_flight.values().any(|sent| is_overdue(sent) && last_received_at < sent.at) {
         return Err(FrameError::Stalled);
     }
     in_flight.retain(|_, sent| !is_overdue(sent));

@@ -37,7 +37,7 @@ impl Exit {
     pub const INTERRUPTED: Self = Self(130);
 
     /// Returns the exit code for an error of the API.
-    pub const fn from_code(code: Code) -> Self {
+    pub const fn from_error_code(code: Code) -> Self {
         match code {
             Code::InvalidJson | Code::InvalidArgument => Self::USAGE,
             Code::Unauthorized | Code::Forbidden => Self::DENIED,
@@ -63,7 +63,7 @@ impl Exit {
     /// Returns the exit code for a failed call.
     pub fn from_client_error(error: &ClientError) -> Self {
         match error {
-            ClientError::Api(error) => Self::from_code(error.code),
+            ClientError::Api(error) => Self::from_error_code(error.code),
             ClientError::Unreachable { .. } | ClientError::Unknown { .. } => Self::UNAVAILABLE,
             ClientError::BadAnswer { .. } => Self::FAILED,
         }
@@ -125,8 +125,12 @@ mod tests {
                 (_, 429 | 503 | 504) => Exit(5),
                 (_, status) => panic!("{status} is not in the contract"),
             };
-            assert_eq!(Exit::from_code(code), expected, "{code}");
-            assert_eq!(Exit::from_code(code) == Exit::UNAVAILABLE, code.is_retryable(), "{code}");
+            assert_eq!(Exit::from_error_code(code), expected, "{code}");
+            assert_eq!(
+                Exit::from_error_code(code) == Exit::UNAVAILABLE,
+                code.is_retryable(),
+                "{code}"
+            );
         }
     }
 

@@ -23,14 +23,14 @@ pub(crate) fn raise_limit() {
     }
 }
 
-/// Returns how many connections may be open at once: `asked`, or fewer if the limit of open files is low.
-pub(super) fn connections_max(asked: u64) -> u64 {
+/// Returns how many connections may be open at once: `configured`, or fewer if the limit of open files is low.
+pub(super) fn connections_max(configured: u64) -> u64 {
     let limit = getrlimit(Resource::Nofile).current;
-    let allowed = clamp_to_limit(asked, limit);
-    if allowed < asked {
+    let allowed = clamp_to_limit(configured, limit);
+    if allowed < configured {
         tracing::warn!(
             allowed,
-            asked,
+            configured,
             ?limit,
             "fewer connections than configured, because the limit of open files is low"
         );

@@ -56,7 +56,7 @@ impl EventPrinter {
     pub(super) fn warner(&self) -> impl Fn(&str) + Send + Sync + use<> {
         let queued = self.queued.downgrade();
         move |warning| {
-            drop(queued.upgrade().map(|upgrade| upgrade.try_send(format!("warning: {warning}\n"))));
+            drop(queued.upgrade().map(|sender| sender.try_send(format!("warning: {warning}\n"))));
         }
     }
 

@@ -42,7 +42,7 @@ pub(super) struct LeaseDeadline {
 }
 
 impl LeaseDeadline {
-    /// Returns the term of a lease that a request sent at `asked` granted or extended.
+    /// Returns the term of a lease that a request sent at `requested_at` granted or extended.
     pub(super) fn from(requested_at: Instant, lease_ms: u64) -> Self {
         let length = Duration::from_millis(lease_ms);
         Self { until: requested_at + length, length }

@@ -175,11 +175,11 @@ impl ScriptJob<'_> {
         &self,
         call: impl Fn() -> Call,
     ) -> Result<T, ClientError> {
-        Ok(self.request_body(call).await?.value)
+        Ok(self.retrying_with_body(call).await?.value)
     }
 
     /// Like [`Self::retrying`], but also returns the response's body.
-    pub async fn request_body<T, Call: Future<Output = Result<Answer<T>, ClientError>>>(
+    pub async fn retrying_with_body<T, Call: Future<Output = Result<Answer<T>, ClientError>>>(
         &self,
         call: impl Fn() -> Call,
     ) -> Result<Answer<T>, ClientError> {

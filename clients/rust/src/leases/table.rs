@@ -200,26 +200,26 @@ impl LeaseTable {
         (self.has_claimed, self.has_called) = (false, true);
     }
 
-    /// Updates the leases after a response to a request that was sent at `asked`.
-    pub(super) fn record(&mut self, response: &HeartbeatResponse, requested: Duration) {
+    /// Updates the leases after a response to a request that was sent at `sent_at`.
+    pub(super) fn record(&mut self, response: &HeartbeatResponse, sent_at: Duration) {
         self.is_drained = response.drain;
-        for beaten in response.items.iter().chain(response.lost.iter().flatten()) {
-            self.record_one(beaten, requested);
+        for result in response.items.iter().chain(response.lost.iter().flatten()) {
+            self.record_one(result, sent_at);
         }
     }
 
-    fn record_one(&mut self, beaten: &HeartbeatResult, requested: Duration) {
-        let Some(entry) = self.kept.get_mut(&beaten.token) else { return };
-        match beaten.status {
+    fn record_one(&mut self, result: &HeartbeatResult, sent_at: Duration) {
+        let Some(entry) = self.kept.get_mut(&result.token) else { return };
+        match result.status {
             _ if entry.is_cancelled() => {}
             HeartbeatStatus::Extended => {
-                let left = beaten.lease_expires_in_ms.map(Duration::from_millis);
+                let left = result.lease_expires_in_ms.map(Duration::from_millis);
                 let length = left.unwrap_or(entry.granted);
-                if requested + length > entry.ends_at {
-                    (entry.length, entry.ends_at) = (length, requested + length);
+                if sent_at + length > entry.ends_at {
+                    (entry.length, entry.ends_at) = (length, sent_at + length);
                 }
             }
-            HeartbeatStatus::Lost => self.lose(beaten.token, Lost::Taken),
+            HeartbeatStatus::Lost => self.lose(result.token, Lost::Taken),
             HeartbeatStatus::CancelRequested => {
                 entry.lost.send_replace(Some(Lost::Cancelled));
             }

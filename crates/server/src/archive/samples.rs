@@ -31,7 +31,7 @@ impl QueueFixture {
         self.state.apply(Entry { stamp, commands })
     }
 
-    /// Adds a job with this id and lets it end in the state `how`. Returns the job when it has left
+    /// Adds a job with this id and lets it end in the state `state`. Returns the job when it has left
     /// the queue's state.
     pub(super) fn depart(&mut self, id: &str, state: JobState, payload_bytes: usize) -> Arc<Job> {
         let job = NewJob { id: id_of(id), ..new_job(payload_bytes) };

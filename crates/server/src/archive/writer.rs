@@ -178,7 +178,7 @@ impl<'a> Writer<'a> {
         let (mut encoded, mut bytes) = (Vec::with_capacity(jobs.len()), 0);
         for job in jobs {
             let Some(retained_until) = job.job.retained_until() else { continue };
-            match self.is_allowed(job).then(|| job.view()).flatten() {
+            match self.reserve_space(job).then(|| job.view()).flatten() {
                 Some(view) if erased.contains(view.number) => {}
                 Some(view) => encoded.push(EncodedJob::new(retained_until, view)),
                 None => self.shared.count_dropped(1),
@@ -207,7 +207,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Deducts the space for a job from what the node allows.
-    fn is_allowed(&self, job: &RemovedJob) -> bool {
+    fn reserve_space(&self, job: &RemovedJob) -> bool {
         let bytes = FILES_PER_RECORDS * (RECORD_BYTES + job.job.content_bytes() as u64);
         let take = |allowed: u64| allowed.checked_sub(bytes);
         self.shared.allowed_bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok()

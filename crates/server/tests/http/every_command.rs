@@ -15,7 +15,8 @@ use state::{
 use crate::support::{TIMEOUT, TestNode};
 
 /// `Operate` has the actions, closing would lock the test out, and the servers send the rest by themselves.
-const NOT_SENT: &str = "Operate CloseCluster Fire WorkerDown Switch TakeOver MakeRoom EvictRows SetShortage Audit NoteTokenUse";
+const NOT_SENT: &str = "Operate CloseCluster FireSchedule WorkerDown SwitchVersion BeginTerm \
+    EvictFinishedJobs EvictRows SetShortage Audit RecordTokenUse";
 /// These routes manage servers or their logs, and store nothing in the queue.
 const NOT_CALLED: [&str; 4] = ["/admin/", "/cluster/", "/election/", "/work/logs"];
 

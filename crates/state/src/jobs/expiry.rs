@@ -57,13 +57,13 @@ impl State {
             || self.has_dead_letter_to_drop()
             || self.next_result_end().is_some_and(|end| end <= self.clock)
             || (self.version >= Version::EIGHTH && self.due_tombstone().is_some())
-            || self.next_forgotten().is_some_and(|due| due <= self.clock)
+            || self.next_forget_time().is_some_and(|due| due <= self.clock)
             || self.next_token_end().is_some_and(|end| end <= self.wall)
             || self.access.gossip_keys.next_at().is_some_and(|at| at <= self.clock)
     }
 
     /// Returns the time at which the next operation, merged add or worker is forgotten.
-    pub(crate) fn next_forgotten(&self) -> Option<ClockMs> {
+    pub(crate) fn next_forget_time(&self) -> Option<ClockMs> {
         let operation = self.indexes.operation_expiries.next_until();
         [operation, self.next_forgotten_merged(), self.next_forgotten_worker()]
             .into_iter()

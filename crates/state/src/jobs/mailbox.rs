@@ -95,9 +95,7 @@ impl WorkflowState {
     /// Records a receive, and gives it the next message. Returns whether there was one.
     pub(super) fn take(&mut self, call: &WorkflowWait, deadline: ClockMs, now: ClockMs) -> bool {
         let name = &call.wait.name;
-        let message = self
-            .next_message(call, deadline)
-            .map(|next_message| self.messages.remove(next_message));
+        let message = self.next_message(call, deadline).map(|index| self.messages.remove(index));
         let (has_message, is_late) = (message.is_some(), deadline <= now);
         self.awaited = (!has_message && !is_late).then(|| (name.clone(), call.topics.clone()));
         let has_closed = call.closes && is_late && !has_message;

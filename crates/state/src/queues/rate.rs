@@ -184,7 +184,7 @@ fn parse_cost(text: &str) -> Option<u32> {
 
 impl State {
     /// What a start of this job counts towards the rates of its queue and its share.
-    pub(crate) fn cost_of(&self, job: &Job) -> u32 {
+    pub(crate) fn rate_cost_of(&self, job: &Job) -> u32 {
         let tag = job.tags().filter(|_| self.version >= Version::TENTH);
         tag.and_then(|tags| parse_cost(tags.get(COST_TAG)?)).unwrap_or(1)
     }
@@ -235,14 +235,14 @@ impl State {
             return false;
         }
         // An open queue or share has at least 1 left.
-        let cost = self.cost_of(&self.job_by_number(number));
+        let cost = self.rate_cost_of(&self.job_by_number(number));
         cost > 1 && !(self.share_admits(number, cost) && self.queue_admits(number, cost))
     }
 
     /// Returns the grant of an unstarted job to the rates of its queue and its share, unless it no longer counts there.
     pub(crate) fn refund_grant(&mut self, number: JobNumber, token: Token) {
         let job = self.job_by_number(number);
-        let cost = self.cost_of(&job);
+        let cost = self.rate_cost_of(&job);
         let queue = job.attributes.queue.clone();
         let share = job.share_in_queue();
 

@@ -287,7 +287,7 @@ impl State {
             self.queues.get(queue)?.rate().filter(|_| in_queue),
             job.share_in_queue().and_then(|share| self.rate_of(&share)).filter(|_| in_share),
         ];
-        let cost = self.cost_of(job);
+        let cost = self.rate_cost_of(job);
         let intervals = rates.into_iter().flatten().filter_map(|rate| {
             let counted = u64::from(cost.min(rate.amount));
             (rate.period_ms * counted).checked_div(rate.amount.into())

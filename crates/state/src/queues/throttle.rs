@@ -129,7 +129,7 @@ impl State {
         }
 
         let queue = job.attributes.queue.clone();
-        let cost = self.cost_of(&job);
+        let cost = self.rate_cost_of(&job);
         let now = self.clock;
         if self.version >= Version::TENTH {
             self.resize_queue(&queue, |record| record.count_start(now, cost, token));

@@ -25,7 +25,7 @@ impl State {
     fn starts_per_period(&self, record: &QueueRecord) -> u64 {
         let Some(rate) = record.rate() else { return u64::MAX };
         let next = self.indexes.ready.head_of(&record.name);
-        let cost = next.map_or(1, |next| self.cost_of(&self.job_by_number(next.number())));
+        let cost = next.map_or(1, |next| self.rate_cost_of(&self.job_by_number(next.number())));
 
         // What is used of a longer period isn't free again within a second.
         let is_long = rate.period_ms > RATE_PERIOD_MS_DEFAULT;

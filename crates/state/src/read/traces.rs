@@ -94,14 +94,15 @@ fn parse_node_or_java<'a>(lines: &[&'a str]) -> Option<(String, &'a str)> {
 
     // Other output, or the line of source code, may come before the message. Without a type, nothing shows where that ends.
     let before = &lines[..first];
-    let typed = before.iter().enumerate().rev().find_map(|(at, line)| Some((at, from_type(line)?)));
+    let typed =
+        before.iter().enumerate().rev().find_map(|(at, line)| Some((at, starting_at_type(line)?)));
     let (start, first_line) = typed.or_else(|| Some((0, *before.first()?)))?;
     let message = [&[first_line], &before[start + 1..]].concat().join("\n");
     Some((message, innermost))
 }
 
 /// Returns a line from its first type on, such as `TypeError:`, `Error [ERR_X]:` or `java.io.IOException`.
-fn from_type(line: &str) -> Option<&str> {
+fn starting_at_type(line: &str) -> Option<&str> {
     let mut rest = line;
     loop {
         let (word, after) = rest.split_once(' ').unwrap_or((rest, ""));

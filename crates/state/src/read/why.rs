@@ -326,7 +326,7 @@ impl State {
 
     /// The rate that lacks a ready job's cost, although no claim has found that yet.
     fn cost_of_start(&self, job: &Job) -> Option<WaitReason> {
-        let cost = Some(self.cost_of(job)).filter(|cost| *cost > 1)?;
+        let cost = Some(self.rate_cost_of(job)).filter(|cost| *cost > 1)?;
         self.cost_in_share(job, cost).or_else(|| {
             let record = self.queues.get(&job.attributes.queue)?;
             let rate = record.rate()?;

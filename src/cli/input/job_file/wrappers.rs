@@ -20,8 +20,7 @@ type Object<'text> = BTreeMap<String, &'text RawValue>;
 pub(super) fn remove_fence(input: &mut Input, notes: &mut Vec<String>) -> Result<(), ImportError> {
     let is_prose = |line: &&str| line.trim().ends_with(':') || !line.contains(SEPARATORS);
     let first_lines = input.beginning.lines().take(TITLES_MAX).take_while(is_prose);
-    let Some(opening) =
-        first_lines.take_while(|first_lines| !first_lines.contains('"')).position(is_fence)
+    let Some(opening) = first_lines.take_while(|line| !line.contains('"')).position(is_fence)
     else {
         return Ok(());
     };

@@ -65,7 +65,7 @@ fn output(job: &Job) -> String {
     }
 }
 
-/// Returns the new part of `output`. Its beginning may already be cut off, so `shown` is matched by its end.
+/// Returns the new part of `output`. Its beginning may already be cut off, so `printed` is matched by its end.
 fn new_lines(printed: &str, output: &str) -> String {
     let starts = printed.char_indices().map(|(at, _)| at);
     let known = starts.map(|at| &printed[at..]).find(|rest| output.starts_with(rest));

@@ -36,7 +36,7 @@ impl ChangedArgs {
         session: &Session,
         environment: &ProcessEnvironment,
     ) -> Result<Exit, Failure> {
-        let job = CurrentJob::from_workflow(session, environment).await?;
+        let job = CurrentJob::for_workflow_call(session, environment).await?;
         let count = job.calls(|calls| {
             let changed = &mut calls.path.changed;
             changed.extend(self.names);

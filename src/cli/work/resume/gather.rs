@@ -84,7 +84,7 @@ impl GatherArgs {
         environment: &ProcessEnvironment,
         flags: &[(&str, String)],
     ) -> Result<Exit, Failure> {
-        let job = CurrentJob::from_workflow(session, environment).await?;
+        let job = CurrentJob::for_workflow_call(session, environment).await?;
         check_timeout_flag(self.max, flags)?;
         let wait = Wait { call: job.wait_request(&self.name), timeout: self.max, job };
         unless_terminated(environment, self.call(&wait, session.style)).await

@@ -79,7 +79,7 @@ impl<'a> CurrentJob<'a> {
 
     /// The same for a call that needs a worker. Without one the job fails, because nothing keeps the script from taking the
     /// exit code for a saved outcome.
-    pub(super) async fn from_workflow(
+    pub(super) async fn for_workflow_call(
         session: &'a Session,
         environment: &ProcessEnvironment,
     ) -> Result<Self, Failure> {

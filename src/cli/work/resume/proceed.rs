@@ -84,7 +84,7 @@ impl CurrentJob<'_> {
         Ok(response.status == ProceedStatus::Allowed)
     }
 
-    /// Waits until the run's path differs from `asked`, or until a stop would lose no work.
+    /// Waits until the run's path differs from `path`, or until a stop would lose no work.
     async fn hold(&self, path: &RunPath) -> Result<HoldEnd, Failure> {
         let has_progress = || self.calls(|calls| calls.path != *path);
         let (held_since, mut quiet_since) = (Instant::now(), Instant::now());

@@ -38,7 +38,7 @@ impl RestartArgs {
         session: &Session,
         environment: &ProcessEnvironment,
     ) -> Result<Exit, Failure> {
-        let job = CurrentJob::from_workflow(session, environment).await?;
+        let job = CurrentJob::for_workflow_call(session, environment).await?;
         job.check_no_checkpoint()?;
         let state = input::json("--state", &self.state, SAVED_VALUE_BYTES_MAX)?;
         until_script_is_idle().await;

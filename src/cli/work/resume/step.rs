@@ -83,7 +83,7 @@ impl StepArgs {
         session: &Session,
         environment: &ProcessEnvironment,
     ) -> Result<Exit, Failure> {
-        let job = CurrentJob::from_workflow(session, environment).await?;
+        let job = CurrentJob::for_workflow_call(session, environment).await?;
         let is_workers = |id| file_id(io::stdout()).is_ok_and(|own| own == id);
         let stdout = match environment.variable(STDOUT_VARIABLE) {
             _ if self.no_result => StdoutUse::Unused,

@@ -123,7 +123,7 @@ impl SleepArgs {
         session: &Session,
         environment: &ProcessEnvironment,
     ) -> Result<Exit, Failure> {
-        let job = CurrentJob::from_workflow(session, environment).await?;
+        let job = CurrentJob::for_workflow_call(session, environment).await?;
         let mut call = job.wait_request(&self.name);
         call.sleep = true;
         Wait { call, timeout: Some(self.duration), job }.run(environment, &[]).await
@@ -141,7 +141,7 @@ impl ReceiveArgs {
         if topics.len() > TOPICS_MAX {
             return Err(Failure::usage(format!("--topic can be given at most {TOPICS_MAX} times")));
         }
-        let job = CurrentJob::from_workflow(session, environment).await?;
+        let job = CurrentJob::for_workflow_call(session, environment).await?;
         let call = WaitRequest { topics, close, ..job.wait_request(&name) };
         Wait { call, timeout: max, job }.run(environment, flags).await
     }

@@ -64,7 +64,10 @@ impl Claimed {
                 let quiet = state.active_at.map_or(begun, |at| at.max(begun)).elapsed();
                 let is_earlier = |call: &CallRecord| {
                     call.is_pending
-                        && state.order.position(&call.key).is_some_and(|number| number < position)
+                        && state
+                            .order
+                            .position(&call.key)
+                            .is_some_and(|call_position| call_position < position)
                 };
                 is_next(state)
                     || quiet >= READING_TIMEOUT

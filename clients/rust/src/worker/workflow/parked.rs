@@ -32,7 +32,7 @@ pub(super) struct Watched {
 
 impl Watched {
     fn is_parked(&self) -> bool {
-        self.missed.upgrade().is_some_and(|upgrade| upgrade.load(Relaxed) >= MISSED_CHECKS)
+        self.missed.upgrade().is_some_and(|missed| missed.load(Relaxed) >= MISSED_CHECKS)
     }
 }
 

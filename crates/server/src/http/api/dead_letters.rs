@@ -41,7 +41,8 @@ fn new_limit(setting: Patch<u64>) -> Option<u64> {
 
 fn response(view: DeadLettersView, rev: Rev) -> DeadLettersResponse {
     let DeadLettersView { bounds, jobs, bytes, dropped } = view;
-    let display = |limit: u64| (limit != LIMIT_MAX).then_some(limit);
-    let (max_jobs, max_bytes) = (display(bounds.jobs_max), display(bounds.bytes_max));
+    let unless_unlimited = |limit: u64| (limit != LIMIT_MAX).then_some(limit);
+    let (max_jobs, max_bytes) =
+        (unless_unlimited(bounds.jobs_max), unless_unlimited(bounds.bytes_max));
     DeadLettersResponse { max_jobs, max_bytes, jobs, bytes, dropped, rev }
 }

@@ -386,8 +386,8 @@ fn register_jobs(registry: &mut Registry, totals: Totals, now: WallMs, Rev(rev):
         (Family::<Labels<2>, Gauge>::default(), Family::<Labels<1>, FloatGauge>::default());
     let demand = Family::<Labels<1>, Gauge>::default();
     for (queue, totals) in bounded(totals.queues) {
-        let target = i64::try_from(totals.demand).unwrap_or(i64::MAX);
-        demand.get_or_create(&[("queue", queue.clone())]).set(target);
+        let demanded = i64::try_from(totals.demand).unwrap_or(i64::MAX);
+        demand.get_or_create(&[("queue", queue.clone())]).set(demanded);
         for state in JobState::ALL {
             let labels = [("queue", queue.clone()), ("state", state.as_str().to_owned())];
             let count = totals.by_status.get(&state).copied().unwrap_or(0);

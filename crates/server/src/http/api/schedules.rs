@@ -185,7 +185,7 @@ async fn submit_schedule_action(
 
 /// The first time after `now_ms`.
 fn next_of(times: &Recurrence, now_ms: u64) -> Result<Option<WallMs>, ApiError> {
-    let calendar = Calendar::from_times(times)
+    let calendar = Calendar::from_recurrence(times)
         .map_err(|InvalidRecurrence { field, reason }| ApiError::invalid(field, reason))?;
     Ok(calendar.next_after(WallMs(now_ms)))
 }
@@ -216,7 +216,7 @@ fn schedule_to_wire((schedule, last): ScheduleWithLastJob, now: WallMs, count: u
         Recurrence::Every(period_ms) => (None, None, Some(*period_ms)),
     };
     // Another node may know a time zone that this node doesn't.
-    let calendar = Calendar::from_times(&schedule.recurrence).ok();
+    let calendar = Calendar::from_recurrence(&schedule.recurrence).ok();
     let first = schedule.next.filter(|_| !schedule.is_paused);
     let first = first.or_else(|| calendar.as_ref()?.next_after(now));
     let next = |at: &WallMs| calendar.as_ref()?.next_after(*at);

@@ -70,7 +70,7 @@ pub(crate) struct MultiEntryCall<'call> {
 }
 
 impl<'call> MultiEntryCall<'call> {
-    /// `named` is the request id in the body, and `asked` is a text that only equal requests have.
+    /// `named` is the request id in the body, and `filter_text` is a text that only equal requests have.
     pub(crate) fn new(
         call: &'call Call,
         named: Option<RequestId>,

@@ -33,7 +33,8 @@ pub(super) async fn check(
 ) -> Result<Caller, Failure> {
     let given = headers.get(AUTHORIZATION).and_then(|given| given.to_str().ok());
     let is_exposed = !peer.is_encrypted && given.and_then(pin_in).is_some();
-    if let Some(token) = given.filter(|_| is_exposed).and_then(AccessToken::from_cluster)
+    if let Some(token) =
+        given.filter(|_| is_exposed).and_then(AccessToken::from_authorization_header)
         && let Some(token) = server.handle.access().token_of(&hash(&token))
     {
         server.token_use.record_exposure(&server.handle, token);
@@ -131,7 +132,7 @@ pub(super) fn name_in_audit(server: &ServerState, headers: &HeaderMap) -> Option
     if let Some(scope) = server.access.as_ref().and_then(|file| file.scope_of(given)) {
         return Some(format!("file:{}", scope.as_str()));
     }
-    let secret = hash(&AccessToken::from_cluster(given)?);
+    let secret = hash(&AccessToken::from_authorization_header(given)?);
     if server.tls.as_ref().is_some_and(|tls| tls.is_operator(&secret)) {
         return Some("operator".to_owned());
     }

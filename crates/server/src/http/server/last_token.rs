@@ -34,7 +34,7 @@ impl LastToken {
             return Some(*secret);
         }
 
-        let secret = hash(&AccessToken::from_cluster(credentials)?);
+        let secret = hash(&AccessToken::from_authorization_header(credentials)?);
         if credentials.len() <= CREDENTIALS_BYTES_MAX {
             remembered.credentials = Some((credentials.into(), secret));
         }

@@ -159,7 +159,7 @@ impl Caller {
     }
 }
 
-/// Checks that a token with these scopes allows a call that requires one of `wanted`.
+/// Checks that a token with these scopes allows a call that requires one of `required`.
 fn check_scopes(held: &BTreeSet<Scope>, required: &[Scope]) -> Result<(), ApiError> {
     let is_allowed = |required: &Scope| {
         held.contains(required) || (*required == Scope::Read && held.contains(&Scope::Work))

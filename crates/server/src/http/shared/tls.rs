@@ -255,7 +255,7 @@ fn not_yet_valid(me: &str, early_ms: u64) -> Problem {
 
 fn operator(key: &ClusterKey) -> Option<SecretHash> {
     let token = AccessToken::parse(key.operator_token()).ok()?;
-    AccessToken::from_cluster(&token.credentials()).as_ref().map(hash)
+    AccessToken::from_authorization_header(&token.credentials()).as_ref().map(hash)
 }
 
 impl fmt::Debug for Tls {

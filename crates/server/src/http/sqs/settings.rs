@@ -161,7 +161,7 @@ fn redrive_text(sqs: &SqsCall, target: &QueueName, attempts: u32) -> String {
 /// Attributes that have passed their checks.
 pub(super) struct AttributeChange {
     pub(super) configure: ConfigureQueue,
-    /// Their values as [`shown`] will have them. Those that are removed are empty.
+    /// Their values as [`queue_attributes`] will have them. Those that are removed are empty.
     pub(super) values: BTreeMap<&'static str, String>,
 }
 
@@ -294,7 +294,7 @@ fn with_numeric_count(policy: String, attempts: u32) -> String {
     }
 }
 
-/// Like [`shown`], but with the redrive policy as it was set, unless the native API has changed it since.
+/// Like [`queue_attributes`], but with the redrive policy as it was set, unless the native API has changed it since.
 pub(super) fn as_set(sqs: &SqsCall, queue: &QueueView) -> BTreeMap<&'static str, String> {
     let mut attributes = queue_attributes(sqs, queue);
     let meaning = |policy: &str| redrive(sqs, &queue.name, policy).ok();

@@ -35,7 +35,7 @@ impl Listener {
         self.cursor.position()
     }
 
-    /// Waits for the next events that are `wanted`; gaps always are. `None` when this node ends all waits
+    /// Waits for the next events that `matches` accepts; gaps always are. `None` when this node ends all waits
     /// (`Handle::end_waits`). Dropping the future only loses the events that it was about to return.
     pub async fn next(
         &mut self,

@@ -131,7 +131,7 @@ impl PagePlan {
     }
 }
 
-/// The parts of `wanted` that `stored` has, and the other parts. Both arguments are in ascending order.
+/// The parts of `needed` that `stored` has, and the other parts. Both arguments are in ascending order.
 pub(super) fn split(needed: &[Range<u64>], stored: &[Range<u64>]) -> [Vec<Range<u64>>; 2] {
     let (mut found, mut missing) = (Vec::new(), Vec::new());
     for range in needed {

@@ -356,7 +356,7 @@ impl SuspectWorkers {
                 || self.grants_more_time(worker)
                 || awaited_worker.responded_at.is_some_and(|at| at.elapsed() < NEXT_CALL_WITHIN)
         };
-        let received = workers.iter().map(|worker| match awaited.get(worker) {
+        let liveness = workers.iter().map(|worker| match awaited.get(worker) {
             None => WorkerLiveness::Something,
             Some(awaited_worker)
                 if awaited_worker.is_heard || had_no_time(worker, awaited_worker) =>
@@ -368,7 +368,7 @@ impl SuspectWorkers {
             }
             Some(_) => WorkerLiveness::Nothing,
         });
-        WorkerLivenessReport { liveness: received.collect(), present: calls.count_workers() }
+        WorkerLivenessReport { liveness: liveness.collect(), present: calls.count_workers() }
     }
 
     /// Like [`Self::liveness_of`], with this node's load.

@@ -122,7 +122,7 @@ impl Statistics {
         // Most entries are about one queue, so runs of transitions are added up first.
         let mut waited_ms = waited_ms.iter().copied();
         for run in transitions.chunk_by(|one, next| one.queue == next.queue) {
-            let rates = JobThroughput::new(run.iter().zip(waited_ms.by_ref()));
+            let rates = JobThroughput::from_transitions(run.iter().zip(waited_ms.by_ref()));
             for series in &mut self.rates {
                 series.add(at, run[0].queue.as_str(), &rates);
             }

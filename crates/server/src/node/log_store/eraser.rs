@@ -16,7 +16,7 @@ pub(super) struct Eraser {
     erased: ErasedJobs,
     searched_at: Option<Instant>,
     /// The [`Budget::removals_requested`] at that search.
-    request_count: u64,
+    removals_requested: u64,
     /// The jobs that it has found, and that aren't deleted yet.
     found: Vec<(JobId, JobNumber)>,
     /// Whether the store may have output of these erased jobs that isn't in `found`.
@@ -49,8 +49,8 @@ impl Eraser {
         }
 
         let is_done = self.found.is_empty() && !self.must_search;
-        if is_done && *budget.removals_done.borrow() < self.request_count {
-            budget.removals_done.send_replace(self.request_count);
+        if is_done && *budget.removals_done.borrow() < self.removals_requested {
+            budget.removals_done.send_replace(self.removals_requested);
         }
         !self.found.is_empty()
     }
@@ -64,10 +64,10 @@ impl Eraser {
     ) {
         let requested = budget.removals_requested.load(Acquire);
         let is_due = self.searched_at.is_none_or(|at| at.elapsed() >= CHECK_INTERVAL);
-        if !is_due && requested == self.request_count {
+        if !is_due && requested == self.removals_requested {
             return;
         }
-        self.request_count = requested;
+        self.removals_requested = requested;
 
         let Some(erased) = budget.erased.get().map(|erased| erased.borrow().clone()) else {
             return;

@@ -10,7 +10,7 @@ pub(in crate::node) trait GossipDelegate: Send + Sync + 'static {
     /// The current metadata of the process.
     fn metadata(&self) -> MemberMetadata;
 
-    /// The kind of the member with this name, from the process's own knowledge. `said` is the member's
+    /// The kind of the member with this name, from the process's own knowledge. `metadata` is the member's
     /// metadata. `None` if the process doesn't know the member, so that only its metadata counts.
     fn kind_of(&self, name: &str, metadata: Option<&MemberMetadata>) -> Option<MemberRole>;
 

@@ -17,7 +17,7 @@ pub struct GossipMetrics {
 }
 
 impl GossipMetrics {
-    /// The number of members that are `wanted`.
+    /// The number of members that `matches` accepts.
     pub fn count(&self, matches: impl Fn(MemberState, Option<MemberRole>) -> bool) -> usize {
         let members = self.members.iter().filter(|((state, kind), _)| matches(*state, *kind));
         members.map(|(_, count)| count).sum()

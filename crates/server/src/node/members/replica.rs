@@ -38,8 +38,8 @@ impl GossipDelegate for ReplicaDelegate {
         }
     }
 
-    fn kind_of(&self, name: &str, id: Option<&MemberMetadata>) -> Option<MemberRole> {
-        configured(&self.replica.status().borrow(), name, id.map(|metadata| metadata.raft_id))
+    fn kind_of(&self, name: &str, metadata: Option<&MemberMetadata>) -> Option<MemberRole> {
+        configured(&self.replica.status().borrow(), name, metadata.map(|metadata| metadata.raft_id))
     }
 
     fn addresses(&self) -> Vec<String> {

@@ -54,7 +54,7 @@ impl Responder {
             // The remaining payloads must be read from a disk, so a separate task responds.
             let responder = self.clone();
             tokio::spawn(async move {
-                let filled = responder.fill(&mut outcomes).await;
+                let filled = responder.attach_payloads(&mut outcomes).await;
                 submission.respond(filled.map(|()| outcomes));
             });
         }
@@ -62,9 +62,9 @@ impl Responder {
 
     /// Loads the payloads of the granted jobs. After an error the worker repeats its claim, and
     /// gets the same jobs.
-    async fn fill(&self, outcomes: &mut [Outcome]) -> Result<(), AttemptError> {
+    async fn attach_payloads(&self, outcomes: &mut [Outcome]) -> Result<(), AttemptError> {
         for outcome in outcomes {
-            let filled = self.payloads.fill(granted(outcome)).await;
+            let filled = self.payloads.attach_payloads(granted(outcome)).await;
             let missing = filled.map_err(|_| AttemptError::Unknown)?;
             if granted(outcome).any(|payload| payload.stored().is_some()) {
                 self.release_grants(outcome, &missing).await?;

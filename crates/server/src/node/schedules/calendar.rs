@@ -50,7 +50,7 @@ impl Calendar {
     ///
     /// # Errors
     /// [`InvalidRecurrence`]: the cron expression can't be parsed, or the time zone is unknown.
-    pub fn from_times(times: &Recurrence) -> Result<Self, InvalidRecurrence> {
+    pub fn from_recurrence(times: &Recurrence) -> Result<Self, InvalidRecurrence> {
         let (expression, time_zone) = match times {
             Recurrence::Every(period_ms) => {
                 return Ok(Self(CalendarRule::Every((*period_ms).max(1))));
@@ -164,7 +164,7 @@ mod tests {
 
     fn of_cron(expression: &str, time_zone: &str) -> Result<Calendar, InvalidRecurrence> {
         let (expression, time_zone) = (expression.into(), time_zone.into());
-        Calendar::from_times(&Recurrence::Cron { expression, time_zone })
+        Calendar::from_recurrence(&Recurrence::Cron { expression, time_zone })
     }
 
     fn at(text: &str) -> WallMs {
@@ -323,7 +323,7 @@ mod tests {
 
     #[test]
     fn every_so_long_is_counted_from_the_epoch() {
-        let calendar = Calendar::from_times(&Recurrence::Every(90_000)).unwrap();
+        let calendar = Calendar::from_recurrence(&Recurrence::Every(90_000)).unwrap();
         assert_eq!(calendar.next_after(WallMs(90_000)), Some(WallMs(180_000)));
         assert_eq!(calendar.last_until(WallMs(179_999)), Some(WallMs(90_000)));
     }

@@ -167,7 +167,7 @@ fn correction(
         return None;
     }
 
-    let calendar = Calendar::from_times(times).ok()?;
+    let calendar = Calendar::from_recurrence(times).ok()?;
     let is_skipping = calendar.next_after(soon)? < next_run;
     is_skipping.then(|| FireSchedule {
         schedule,
@@ -205,7 +205,7 @@ fn within_one_entry<'due>(
 /// The command for a schedule that is due; `None` if its times can't be computed.
 fn fire_of(schedule: &Schedule, now: WallMs) -> Option<FireSchedule> {
     let from = schedule.next?;
-    let calendar = match Calendar::from_times(&schedule.recurrence) {
+    let calendar = match Calendar::from_recurrence(&schedule.recurrence) {
         Ok(calendar) => calendar,
         Err(fault) => {
             // The node that accepted the schedule knew the time zone, but this node doesn't.

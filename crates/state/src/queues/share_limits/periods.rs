@@ -126,7 +126,7 @@ impl State {
         if self.version < Version::TENTH {
             return self.count_in_period(&share, token);
         }
-        let cost = self.cost_of(&job);
+        let cost = self.rate_cost_of(&job);
         let now = self.clock;
         self.edit_rate_usage(&share, |usage, rate| usage.count(rate, now, cost, token));
     }

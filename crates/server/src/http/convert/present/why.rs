@@ -49,11 +49,11 @@ pub(crate) fn reasons(
     let asking: Vec<&PollingWorker> =
         pollers.iter().filter(|poller| last_claim_matches(poller, waits)).collect();
     let is_able = |poller: &&&PollingWorker| could_take(&poller.capacity, &waits.needs);
-    let polling_workers: Vec<&PollingWorker> = asking.iter().filter(is_able).copied().collect();
-    if polling_workers.is_empty() && !asking.is_empty() {
+    let capable_workers: Vec<&PollingWorker> = asking.iter().filter(is_able).copied().collect();
+    if capable_workers.is_empty() && !asking.is_empty() {
         reasons.push(no_fit(&waits.needs, &asking));
     } else if reasons.is_empty() {
-        reasons.push(worker_reason(waits, &polling_workers, pollers));
+        reasons.push(worker_reason(waits, &capable_workers, pollers));
     }
     reasons.extend(waits.dead_letter_of.iter().map(|from| {
         let text = format!(

@@ -9,18 +9,18 @@
 //!      │  Ping, four times per second               │
 //!      │───────────────────────────────────────────▶│
 //!      │◀───────────────────────────────────── Pong │ … a job becomes ready …
-//!      │◀────────────────────────── Settle { ticket, outcome }
+//!      │◀───────────────────── ClaimResult { ticket, outcome }
 //!      │ Settled { is_wanted: false } ─────────────▶│ releases the job
 //! ```
 //!
 //! **The follower** gives each claim a ticket: a number that names the claim between the two nodes, and that this
 //! process never uses again. The leader responds at once, with a job or with `Waiting`. The follower then keeps the
-//! ticket and waits for a `Settle` with it. No request stays open meanwhile, so long polls never stand in the way of
-//! anything else between two nodes. When the client goes away the follower sends `Forget`. When another node leads, or
+//! ticket and waits for a `ClaimResult` with it. No request stays open meanwhile, so long polls never stand in the way of
+//! anything else between two nodes. When the client goes away the follower sends `CancelClaim`. When another node leads, or
 //! the leader does not respond to a `Ping`, the follower drops its tickets and sends the claims again, with new ones.
 //!
 //! **The leader** adds the claim to its wait list, like the claims of its own clients. When the claim has an outcome, the
-//! leader sends it in a `Settle`, and tries that for up to two seconds. The job is released if the follower can't be
+//! leader sends it in a `ClaimResult`, and tries that for up to two seconds. The job is released if the follower can't be
 //! reached or doesn't want it.
 //!
 //! Three rules keep a job from being granted to nobody:

@@ -348,7 +348,7 @@ impl SendingNode {
 
 #[cfg(test)]
 impl ReceivedClaims {
-    /// Loses the next `Settle` on its way, as a connection does that breaks.
+    /// Loses the next `ClaimResult` on its way, as a connection does that breaks.
     pub(crate) fn lose_next_outcome(&self) {
         self.registry.loses_next_outcome.store(true, Ordering::Relaxed);
     }

@@ -121,7 +121,7 @@ async fn a_returning_follower_resends_the_claims_that_were_given_up() {
     cluster.end().await;
 }
 
-// Situation: the leader grants a job to a follower's claim, and its `Settle` is lost. Claim: the worker gets that job long before its
+// Situation: the leader grants a job to a follower's claim, and its `ClaimResult` is lost. Claim: the worker gets that job long before its
 // wait or the lease ends.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_asks_again_for_an_outcome_that_was_lost() {

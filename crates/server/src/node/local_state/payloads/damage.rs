@@ -136,7 +136,7 @@ impl PayloadStore {
         last.sync().inspect_err(|error| self.folder.fail(error))?;
         last.file = None;
         *self.damage() = DamageRecord { is_shed: true, ..DamageRecord::default() };
-        self.files().iter().try_for_each(|file| file.free_space())
+        self.files().iter().try_for_each(|file| file.discard_contents())
     }
 
     /// Prepares for an entry. Keeps the bytes of damaged payloads that it brings again, because to the rules such a change changes

@@ -134,7 +134,7 @@ impl PayloadFile {
     }
 
     /// Frees the space of all its payloads, but remembers their offsets.
-    pub(super) fn free_space(&self) -> io::Result<()> {
+    pub(super) fn discard_contents(&self) -> io::Result<()> {
         self.file.set_len(0)
     }
 

@@ -24,7 +24,9 @@ pub struct JobThroughput {
 
 impl JobThroughput {
     /// Counts transitions, each with the time that its job waited.
-    pub(super) fn new<'a>(all: impl Iterator<Item = (&'a Transition, Option<u64>)>) -> Self {
+    pub(super) fn from_transitions<'a>(
+        all: impl Iterator<Item = (&'a Transition, Option<u64>)>,
+    ) -> Self {
         use TransitionKind::{Added, Completed, Failed, LeaseExpired, Retrying, WorkerDown};
         let mut rates = Self::default();
         for (transition, waited_ms) in all {

@@ -70,7 +70,7 @@ pub(super) struct Growth {
 
 impl Sample {
     /// `disks` are the voters' names, each with its space in all and the part of it that the state needs.
-    pub(super) fn new(node: &Node, disks: &[(String, u64, u64)]) -> Self {
+    pub(super) fn measure(node: &Node, disks: &[(String, u64, u64)]) -> Self {
         let me = node.shared.replica.status().borrow().me.label.clone();
         let own = node
             .health

@@ -133,7 +133,7 @@ pub(super) struct VoterStatus {
 
 impl Observations {
     /// The node's knowledge, with the queues as of their last check.
-    pub(super) fn new(node: &Node, history: &GrowthHistory) -> Self {
+    pub(super) fn collect(node: &Node, history: &GrowthHistory) -> Self {
         let (shared, health, lagging) = (&node.shared, &node.health, &node.lagging);
         let status = shared.replica.status_now();
         let (short_of_memory, short_of_disk) = (health.short_of_memory(), health.short_of_disk());
@@ -148,7 +148,7 @@ impl Observations {
             let disk = disk_of(peer)?;
             Some((peer.label.clone(), disk.total_bytes, disk.needed_bytes(health.footprint())))
         });
-        let growth = history.record(Sample::new(node, &disks.collect::<Vec<_>>()));
+        let growth = history.record(Sample::measure(node, &disks.collect::<Vec<_>>()));
         let voter = |peer: &Peer| {
             let is_me = peer.id == status.me.id;
             let (known, disk) = (health.get(peer.id).filter(|_| !is_me), disk_of(peer));
@@ -218,7 +218,7 @@ impl Observations {
             changes: node.leader_changes.last(),
             queues: node.queues.activities(),
             dead_letters: Some(dead_letters),
-            id_growth: IdGrowth::new(node, now, growth.ended_per_minute()),
+            id_growth: IdGrowth::measure(node, now, growth.ended_per_minute()),
             growth: Some(growth),
             dominant_id_bytes: retention::dominant_id_bytes(node),
             pins,

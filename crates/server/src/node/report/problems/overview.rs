@@ -29,7 +29,7 @@ pub struct Overview {
 impl Overview {
     pub(in crate::node) fn new(node: &Node, onsets: &ProblemStartTimes) -> Self {
         node.queues.maybe_check();
-        let observations = Observations::new(node, &onsets.history);
+        let observations = Observations::collect(node, &onsets.history);
         let problems = onsets.problems(&observations);
         let failed =
             || observations.queues.iter().map(|entry| entry.1.failed).filter(|failed| *failed > 0);
@@ -47,7 +47,7 @@ impl Overview {
         onsets: &ProblemStartTimes,
         is_wanted: impl Fn(&QueueName) -> bool,
     ) -> Vec<Problem> {
-        let mut observations = Observations::new(node, &onsets.history);
+        let mut observations = Observations::collect(node, &onsets.history);
         observations.queues.retain(|(name, _)| is_wanted(name));
         observations.failing.retain(|(name, _)| is_wanted(name));
         observations.missing_tasks.retain(|(name, _)| is_wanted(name));

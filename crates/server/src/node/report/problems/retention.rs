@@ -42,7 +42,7 @@ pub(super) struct IdGrowth {
 
 impl IdGrowth {
     /// `None` without a memory limit.
-    pub(super) fn new(node: &Node, now: WallMs, ended_per_minute: u64) -> Option<Self> {
+    pub(super) fn measure(node: &Node, now: WallMs, ended_per_minute: u64) -> Option<Self> {
         let me = node.shared.replica.status().borrow().me.label.clone();
         let own = node.health.memory().use_now().map(|memory_use| (memory_use.max_bytes, me));
         // Whole jobs fill a server long before ids do. It then reports its limit.

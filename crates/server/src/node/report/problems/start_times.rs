@@ -33,7 +33,7 @@ impl ProblemStartTimes {
         loop {
             sleep(CHECK_INTERVAL).await;
             let Some(node) = node.upgrade() else { return };
-            self.problems(&Observations::new(&node, &self.history));
+            self.problems(&Observations::collect(&node, &self.history));
         }
     }
 
