@@ -270,7 +270,7 @@ async fn serve(
 ) -> Result<(), FrameError> {
     let mut next_id = in_flight.last_key_value().map_or(1, |(last, _)| last + 1);
     let mut used = Instant::now();
-    let mut received = used;
+    let mut last_received_at = used;
     // The time of the next check doesn't move when requests arrive. Otherwise, a dead connection would stay open under
     // load.
     let mut next_check = used + grace;

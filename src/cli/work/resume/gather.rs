@@ -210,7 +210,7 @@ impl GatherArgs {
         loop {
             // Another branch must not release the job while this one only waits for a response.
             let running = job.local.begin_step();
-            let page = job.request_body(|| job.client.children(&job.id, &query)).await?;
+            let page = job.retrying_with_body(|| job.client.children(&job.id, &query)).await?;
             drop(running);
             let (rows, next) = (&page.value.items, page.value.next);
             let indexes =

@@ -64,7 +64,7 @@ impl Responder {
     /// gets the same jobs.
     async fn attach_payloads(&self, outcomes: &mut [Outcome]) -> Result<(), AttemptError> {
         for outcome in outcomes {
-            let filled = self.payloads.attach_payloads(granted(outcome)).await;
+            let filled = self.payloads.fill(granted(outcome)).await;
             let missing = filled.map_err(|_| AttemptError::Unknown)?;
             if granted(outcome).any(|payload| payload.stored().is_some()) {
                 self.release_grants(outcome, &missing).await?;
