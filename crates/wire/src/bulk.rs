@@ -152,6 +152,7 @@ impl ChangeRequest {
 /// The result of changing jobs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
+#[schemars(rename = "BulkDone")] // The released name, which generated clients have.
 pub enum BulkStatus {
     /// Finished jobs were retried.
     Retried,
@@ -180,6 +181,7 @@ pub struct ChangeResponse {
 /// An action on many jobs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
+#[schemars(rename = "BulkDeed")] // The released name, which generated clients have.
 pub enum BulkVerb {
     /// Retries finished jobs: failed jobs, unless `state` names others.
     Retry,

@@ -109,11 +109,15 @@ export type Backoff = {
   max_ms?: DurationMs;
 };
 
+export type BulkDeed = "retry" | "cancel" | "discard" | "change";
+
+export type BulkDone = "retried" | "cancelled" | "discarded" | "changed";
+
 export type BulkRequest = {
   after?: string;
   by?: string;
   change?: JobChanges;
-  do: BulkVerb;
+  do: BulkDeed;
   dry_run?: boolean;
   ignore_dependencies?: boolean;
   limit?: number;
@@ -129,14 +133,12 @@ export type BulkResponse = {
   next: string | null;
   rev: Rev;
   skipped?: number;
-  status: BulkStatus;
+  status: BulkDone;
   stopped?: string;
   summary?: BulkSummary;
   unsearched?: Array<string>;
   work_ids?: Array<JobId>;
 };
-
-export type BulkStatus = "retried" | "cancelled" | "discarded" | "changed";
 
 export type BulkSummary = {
   children: number;
@@ -144,8 +146,6 @@ export type BulkSummary = {
   dependent_ids: Array<JobId>;
   dependents: number;
 };
-
-export type BulkVerb = "retry" | "cancel" | "discard" | "change";
 
 export type CancelRequest = {
   work_id: JobId;
@@ -167,7 +167,7 @@ export type ChangeRequest = {
 export type ChangeResponse = {
   duplicate?: boolean;
   rev: Rev;
-  status: BulkStatus;
+  status: BulkDone;
   work_id: JobId;
 };
 
