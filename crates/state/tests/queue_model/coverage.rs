@@ -190,7 +190,7 @@ const SINCE_4: &[&str] = &[
 /// What came with the fifth version of the rules.
 const SINCE_5: &[&str] = &[
     "room made",
-    "no room to make",
+    "nothing to evict",
     "job left early",
     "needed job stays though memory is short",
     "result removed early",
@@ -291,7 +291,7 @@ const UNIQUE_JOBS: &[&str] = &[
     "key twice in then",
     "then with the completing job's key",
     "merged in a full queue",
-    "no room for a payload's growth",
+    "no space for a larger payload",
 ];
 
 /// The cases of the limits and pauses of shares, likewise.
@@ -835,7 +835,7 @@ fn names_of(reply: &CommandReply) -> Vec<String> {
         CommandReply::Proceeded(verdict) => vec![name_of_verdict(verdict).into()],
         CommandReply::Announced => vec!["worker announced".into()],
         CommandReply::LeaseSet => vec!["lease set".into()],
-        CommandReply::Evicted(0) => vec!["no room to make".into()],
+        CommandReply::Evicted(0) => vec!["nothing to evict".into()],
         CommandReply::Evicted(_) => vec!["room made".into()],
     }
 }

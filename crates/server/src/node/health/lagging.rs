@@ -80,10 +80,10 @@ impl LaggingVoterDetector {
             let lagging = self.unexplained();
             let now: BTreeMap<_, _> =
                 lagging.iter().map(|lag| (lag.voter.id, self.explain(lag))).collect();
-            for (id, LaggingVoter { label, reason, remedy: mend, .. }) in &now {
-                if reported.get(id).is_none_or(|reported| reported.remedy != *mend) {
+            for (id, LaggingVoter { label, reason, remedy, .. }) in &now {
+                if reported.get(id).is_none_or(|reported| reported.remedy != *remedy) {
                     let to_spare = self.to_spare();
-                    tracing::warn!(voter = label, %reason, %mend, to_spare, "a voter does not keep up");
+                    tracing::warn!(voter = label, %reason, mend = %remedy, to_spare, "a voter does not keep up");
                 }
             }
             for (_, voter) in reported.iter().filter(|(id, _)| !now.contains_key(id)) {

@@ -141,7 +141,7 @@ impl Model {
                 self.check_headroom(queue, count, bytes)?;
             } else if bytes > 0 {
                 let headroom = self.room_for_bytes(queue, bytes);
-                self.encounter_if(headroom.is_err(), "no room for a payload's growth");
+                self.encounter_if(headroom.is_err(), "no space for a larger payload");
                 headroom?;
             }
         }
