@@ -64,8 +64,8 @@ impl HistogramSnapshot {
     pub fn since(&self, earlier: &Self) -> Self {
         Self {
             bounds_ms: self.bounds_ms,
-            counts: array::from_fn(|number| {
-                self.counts[number].saturating_sub(earlier.counts[number])
+            counts: array::from_fn(|bucket| {
+                self.counts[bucket].saturating_sub(earlier.counts[bucket])
             }),
             sum: self.sum.saturating_sub(earlier.sum),
         }

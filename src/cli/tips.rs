@@ -75,7 +75,7 @@ fn tip(error: &clap::Error, arguments: &[OsString]) -> Option<String> {
     }
     let exists = |name: &&&str| match name.strip_prefix("--") {
         Some(flag) => command.get_arguments().any(|arg| {
-            arg.get_long_and_visible_aliases().is_some_and(|values| values.contains(&flag))
+            arg.get_long_and_visible_aliases().is_some_and(|aliases| aliases.contains(&flag))
         }),
         None => command.find_subcommand(name).is_some(),
     };

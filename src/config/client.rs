@@ -86,10 +86,8 @@ impl ClientConfig {
             None => None,
         };
         // A flag comes before a variable, as for all settings.
-        let has_flag = raw
-            .values
-            .get("access_token_file")
-            .is_some_and(|sourced| sourced.origin == Origin::Flag);
+        let has_flag =
+            raw.values.get("access_token_file").is_some_and(|given| given.origin == Origin::Flag);
         if !errors.is_empty() {
             return Err(ConfigErrors(errors));
         }

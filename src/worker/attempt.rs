@@ -249,7 +249,7 @@ impl AttemptContext {
     async fn announce_drain(&self, dir: &AttemptDir) {
         let marker = if self.work.max_attempts == 1 { Marker::Finishing } else { Marker::Draining };
         let (mut is_draining, mut announced) = (self.is_draining.clone(), false);
-        while is_draining.wait_for(|flag| *flag != announced).await.is_ok() {
+        while is_draining.wait_for(|is_draining| *is_draining != announced).await.is_ok() {
             announced = !announced;
             dir.set(marker, announced);
         }

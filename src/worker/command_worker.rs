@@ -360,7 +360,7 @@ impl CommandWorker {
             self.claim_if_due();
             let is_draining = self.is_ending() || self.is_drained;
             self.is_draining
-                .send_if_modified(|flag| std::mem::replace(flag, is_draining) != is_draining);
+                .send_if_modified(|current| std::mem::replace(current, is_draining) != is_draining);
             let wake_at = [self.may_claim().then(|| self.claim_due_at()), self.backoff.proven_at()];
             tokio::select! {
                 biased;

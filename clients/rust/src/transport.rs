@@ -894,9 +894,9 @@ async fn read(address: &Uri, response: Response<Incoming>) -> AttemptOutcome {
 
 /// Whether proxies use this status when a server behind them fails.
 fn is_of_proxy(status: StatusCode) -> bool {
-    let status_codes =
+    let statuses =
         [StatusCode::BAD_GATEWAY, StatusCode::SERVICE_UNAVAILABLE, StatusCode::GATEWAY_TIMEOUT];
-    status_codes.contains(&status)
+    statuses.contains(&status)
 }
 
 /// Whether a server refuses the client itself, and not this call.

@@ -358,7 +358,7 @@ impl Claimed {
         let why = self.claimed.lease.lost().await;
         // A heartbeat can overtake the response to a completion.
         let is_completed = timeout(COMPLETION_TIMEOUT, self.claimed.is_completed.lock());
-        if why == Lost::Taken && is_completed.await.is_ok_and(|flag| *flag) {
+        if why == Lost::Taken && is_completed.await.is_ok_and(|is_completed| *is_completed) {
             pending::<()>().await;
         }
         why
@@ -390,7 +390,7 @@ impl Claimed {
     fn masked(&self, text: &str) -> String {
         let token = self.claimed.client.client().access_token();
         // The token of an access file may be an ordinary word.
-        let secret = token.as_ref().map(AccessToken::secret).filter(|text| text.len() >= 8);
+        let secret = token.as_ref().map(AccessToken::secret).filter(|secret| secret.len() >= 8);
         secret.map_or_else(|| text.to_owned(), |secret| text.replace(secret, "***"))
     }
 

@@ -43,7 +43,7 @@ pub(crate) async fn send(
         }
     }
     let queues: BTreeSet<&str> =
-        jobs.iter().map(Job::queue).filter(|text| *text != waits_for).collect();
+        jobs.iter().map(Job::queue).filter(|queue| *queue != waits_for).collect();
     for queue in table.held_among(&Vec::from_iter(queues)).await? {
         hold(table, &mut jobs, &queue).await?;
     }
@@ -103,8 +103,8 @@ impl Job {
         }
         let mut request = AddRequest::parse(text).map_err(|error| describe(&error))?;
         if request.work_id.is_none() {
-            let id = JobId::parse(&row.id)
-                .map_err(|invalid_name| describe(&ApiError::invalid("id", invalid_name)))?;
+            let id =
+                JobId::parse(&row.id).map_err(|error| describe(&ApiError::invalid("id", error)))?;
             request.work_id = Some(id);
         }
         if let Some(hint) = &request.hint {

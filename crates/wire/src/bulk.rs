@@ -287,7 +287,7 @@ impl BulkSelection {
     pub fn parse_with_retrying(body: &[u8]) -> Result<(Self, Option<bool>), ApiError> {
         let mut retrying = None;
         let among = Self::read(body, |fields| {
-            fields.boolean_parameter("retrying").map(|flag| retrying = flag)
+            fields.boolean_parameter("retrying").map(|is_retrying| retrying = is_retrying)
         })?;
         Ok((among, retrying))
     }

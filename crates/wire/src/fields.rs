@@ -552,7 +552,8 @@ impl Fields<'_> {
 
         let names = || self.fields.iter().map(|(name, _)| &**name);
         if self.fields.len() <= COMPARED_PAIRWISE_MAX {
-            let is_repeated = |&(index, name): &_| names().take(index).any(|text| text == name);
+            let is_repeated =
+                |&(index, name): &_| names().take(index).any(|earlier| earlier == name);
             return names().enumerate().filter(is_repeated).map(|(_, name)| name).min();
         }
 

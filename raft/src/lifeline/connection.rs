@@ -141,9 +141,9 @@ async fn serve(
                     }
                     FrameKind::Reply => {
                         let reply_sender: Option<oneshot::Sender<LeaderQueryReply>> = requested.remove(&frame.id);
-                        if let Some(response) = reply_sender {
-                            // The asker may have given up.
-                            let _ = response.send(codec::decode(&frame.body)?);
+                        if let Some(sender) = reply_sender {
+                            // The caller may have given up.
+                            let _ = sender.send(codec::decode(&frame.body)?);
                         }
                     }
                     FrameKind::Expired => drop(requested.remove(&frame.id)),

@@ -273,7 +273,8 @@ fn proof_of_durability(bytes: &[u8], segment: u32, bad: usize) -> Option<usize> 
 /// interrupted write.
 #[cfg(feature = "faults")]
 pub fn notices_damage(segment: &Path, bytes: &[u8], offset: usize) -> bool {
-    sequence_of(segment).is_some_and(|number| proof_of_durability(bytes, number, offset).is_some())
+    sequence_of(segment)
+        .is_some_and(|sequence| proof_of_durability(bytes, sequence, offset).is_some())
 }
 
 /// Removes the last segment from the list if it has no header and none of it was durable, because the

@@ -52,15 +52,15 @@ impl ReloadArgs {
             return session.end(&report(&done), Exit::OK);
         };
         let reloaded: Vec<&str> = done.iter().map(|(address, _)| *address).collect();
-        let display = |addresses: &str| session.credentials.with_scheme(addresses);
+        let with_scheme = |addresses: &str| session.credentials.with_scheme(addresses);
         let lines = failures
             .iter()
-            .map(|(address, failure)| format!("{}: {}", display(address), failure.message()));
+            .map(|(address, failure)| format!("{}: {}", with_scheme(address), failure.message()));
         let rest = match reloaded.as_slice() {
             [] => "no server has confirmed the reload".to_owned(),
             some => format!(
                 "only these servers have read their files again: {}",
-                display(&some.join(", "))
+                with_scheme(&some.join(", "))
             ),
         };
         let message = lines.chain([rest]).collect::<Vec<_>>().join("\n");

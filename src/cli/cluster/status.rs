@@ -40,8 +40,8 @@ async fn check(session: &Session) -> Result<Exit, Failure> {
     let (responses, failures) =
         request_from_each(session, |client| async move { client.status().await }).await?;
     let status = responses.iter().find(|response| !critical_problems(&response.value).is_empty());
-    if let Some(node_status) = status.or(responses.first()) {
-        session.end(&report(node_status), Exit::OK)?;
+    if let Some(status) = status.or(responses.first()) {
+        session.end(&report(status), Exit::OK)?;
     }
     let (denials, others): (Vec<_>, Vec<_>) =
         failures.into_iter().partition(|failure| failure.exit == Exit::DENIED);

@@ -62,13 +62,13 @@ fn limit(text: &str) -> Result<Patch<u64>, String> {
 
 fn report(response: &Answer<DeadLettersResponse>) -> CommandOutput {
     let DeadLettersResponse { max_jobs, max_bytes, jobs, bytes, dropped, .. } = response.value;
-    let display =
+    let format_limit =
         |limit: Option<u64>| limit.map_or_else(|| "none".to_owned(), |limit| limit.to_string());
     let pairs = [
         ("jobs", jobs.to_string()),
-        ("max_jobs", display(max_jobs)),
+        ("max_jobs", format_limit(max_jobs)),
         ("bytes", bytes.to_string()),
-        ("max_bytes", display(max_bytes)),
+        ("max_bytes", format_limit(max_bytes)),
         ("dropped", dropped.to_string()),
     ];
     CommandOutput {

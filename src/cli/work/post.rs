@@ -124,7 +124,7 @@ fn statuses(list: &str) -> Result<Vec<u16>, Failure> {
         match (word.strip_suffix("xx").map(str::parse::<u16>), word.parse()) {
             // These two are the receiver's way to refuse a job.
             (Some(Ok(class @ 3..=5)), _) => statuses.extend(
-                (class * 100..(class + 1) * 100).filter(|number| ![410, 422].contains(number)),
+                (class * 100..(class + 1) * 100).filter(|status| ![410, 422].contains(status)),
             ),
             (_, Ok(status @ 300..=599)) => statuses.push(status),
             _ => {

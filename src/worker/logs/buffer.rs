@@ -230,8 +230,8 @@ mod tests {
         assert!(rest[0].last && rest[0].text.ends_with("x\nthe cause") && !rest[1].last);
         assert_eq!(rest[0].offset + rest[0].text.len() as u64, 10_000_009);
         assert!(
-            rest.windows(2).all(|log_items| log_items[1].offset + log_items[1].text.len() as u64
-                == log_items[0].offset)
+            rest.windows(2)
+                .all(|pair| pair[1].offset + pair[1].text.len() as u64 == pair[0].offset)
         );
         assert!(bytes(&rest).abs_diff(BYTES_MAX) < 4 && buffer.is_done());
     }

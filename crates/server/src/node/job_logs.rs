@@ -254,7 +254,7 @@ impl JobLogs {
         };
         let mut is_stored = is_stored.into_iter();
         let is_stored =
-            admissions.iter().map(|entry| entry.is_ok() && is_stored.next() == Some(true));
+            admissions.iter().map(|admission| admission.is_ok() && is_stored.next() == Some(true));
         Some(LogResponse::Written(is_stored.collect()))
     }
 

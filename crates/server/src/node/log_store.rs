@@ -227,7 +227,7 @@ impl fmt::Debug for Budget {
 /// Handles requests and evicts, until the store is dropped.
 fn run(mut files: LogFiles, requests: &Receiver<Option<QueuedRequest>>, budget: &Budget) {
     let is_needed =
-        |header: &LogHeader| budget.is_needed.get().is_some_and(|function| function(header));
+        |header: &LogHeader| budget.is_needed.get().is_some_and(|is_needed| is_needed(header));
     let (at_start, mut checked_at) = (files.usage(), Instant::now());
     let mut eraser = Eraser::default();
     loop {

@@ -50,7 +50,7 @@ impl<Item: Ord + Copy + Default> DenseSet<Item> {
         let chunks = self.0.range(..=high).rev().map(|(_, chunk)| chunk);
         chunks
             .flat_map(move |chunk| {
-                chunk[..chunk.partition_point(|item| *item <= high)].iter().rev()
+                chunk[..chunk.partition_point(|number| *number <= high)].iter().rev()
             })
             .copied()
             .take_while(move |item| *item >= low)

@@ -431,7 +431,9 @@ impl ReadyJobs {
     pub(crate) fn has_job_like(&self, job: &Job, limit: usize) -> bool {
         let Some(lanes) = self.queues.get(&job.attributes.queue) else { return false };
         let share = job.share_in_queue();
-        let shared = share.iter().flat_map(|entry| positions_of(entry, &lanes.shares, &self.turns));
+        let shared = share
+            .iter()
+            .flat_map(|share_lanes| positions_of(share_lanes, &lanes.shares, &self.turns));
         let common = share.is_none().then(|| lanes.common.heads()).into_iter().flatten();
         let mut heads = shared.flat_map(|(_, lane_set)| lane_set.heads()).chain(common).take(limit);
         heads.any(|(needs, work_type, _)| {

@@ -119,7 +119,7 @@ impl State {
                 .attempts
                 .last()
                 .and_then(|attempt| attempt.ended.as_ref())
-                .is_some_and(|attempt_outcome| attempt_outcome.end == AttemptEnd::Released);
+                .is_some_and(|outcome| outcome.end == AttemptEnd::Released);
         if can_continue && self.version >= Version::NINTH && self.purged_as(&job).is_none() {
             self.deliver(id.parent, true, |_| {});
         } else if is_signalled != wait.signal.is_some() {

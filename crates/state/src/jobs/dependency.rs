@@ -140,7 +140,7 @@ impl Dependents {
     pub(crate) fn awaits(&self, id: &JobId) -> bool {
         [&self.blocked, &self.requeued]
             .iter()
-            .any(|dependency_waiters| dependency_waiters.first_waiting_for(id).is_some())
+            .any(|waiters| waiters.first_waiting_for(id).is_some())
     }
 
     /// Returns the jobs that wait for this one: the blocked jobs in add order, then the retried jobs.

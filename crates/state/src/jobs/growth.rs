@@ -144,7 +144,7 @@ impl State {
             return Growth::LeasedWait;
         }
         let signals =
-            job.saved().into_iter().flat_map(|saved| &saved.signals).map(|value| &value.value);
+            job.saved().into_iter().flat_map(|saved| &saved.signals).map(|signal| &signal.value);
         let messages =
             mailbox.receives.iter().filter_map(|receive| Some(&receive.message.as_ref()?.value));
         let state = job

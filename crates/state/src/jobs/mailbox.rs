@@ -120,13 +120,13 @@ impl SavedState {
         if let Some(position) = mailbox.next_message(call, deadline) {
             return Some(&mailbox.messages[position].value);
         }
-        let signal = self.signals.iter().find(|value| value.name == *name)?;
+        let signal = self.signals.iter().find(|signal| signal.name == *name)?;
         call.topics.contains(name).then_some(&signal.value)
     }
 
     /// Turns a signal that came under the name of a receive into a message with that topic. Its sender couldn't be told.
     pub(super) fn convert_signal(&mut self, name: &StepName) {
-        let Some(position) = self.signals.iter().position(|value| value.name == *name) else {
+        let Some(position) = self.signals.iter().position(|signal| signal.name == *name) else {
             return;
         };
         let (signal, sequence) = (self.signals.remove(position), self.next_sequence());

@@ -456,10 +456,7 @@ impl Job {
     #[cold]
     fn attempt_to_forget(&self, version: Version) -> usize {
         let is_release = |attempt: &Attempt| {
-            attempt
-                .ended
-                .as_ref()
-                .is_some_and(|attempt_outcome| attempt_outcome.end == AttemptEnd::Released)
+            attempt.ended.as_ref().is_some_and(|outcome| outcome.end == AttemptEnd::Released)
         };
         let release = self.attempts[..ATTEMPTS_KEPT - RECENT_ATTEMPTS].iter().position(is_release);
         let wait = || self.attempts.iter().position(|attempt| attempt.has(AttemptFlags::WAITED));

@@ -282,7 +282,8 @@ impl State {
         let mut behind = ready.heads_behind(job, KINDS_REPORTED_MAX);
         let in_queue = in_share
             || has_failed && ready.head_of(queue).is_some()
-            || behind.any(|key| ready.has_open_share(&self.job_by_number(key.number())));
+            || behind
+                .any(|share_key| ready.has_open_share(&self.job_by_number(share_key.number())));
         let rates = [
             self.queues.get(queue)?.rate().filter(|_| in_queue),
             job.share_in_queue().and_then(|share| self.rate_of(&share)).filter(|_| in_share),

@@ -190,8 +190,8 @@ impl State {
     /// dead-letter queue reset the attempts, so they don't count.
     fn is_retrying(&self, job: &Job) -> bool {
         let end = job.attempts.last().and_then(|attempt| attempt.ended.as_ref());
-        let has_failed = job.attempts_used > 0
-            && end.is_some_and(|attempt_outcome| attempt_outcome.end != AttemptEnd::Released);
+        let has_failed =
+            job.attempts_used > 0 && end.is_some_and(|outcome| outcome.end != AttemptEnd::Released);
         RETRYING_STATES.contains(&self.state_now(job))
             && (has_failed || job.workflow().failures().any(|error| error.retry_at.is_some()))
     }

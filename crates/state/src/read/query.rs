@@ -361,9 +361,9 @@ impl State {
     /// Like [`State::for_worker`], for all workers of this name.
     pub fn for_name(&self, name: &WorkerId, limit: usize) -> HeldJobs {
         let first_of = |worker| self.leased_by(worker).take(limit);
-        let mut output: Vec<_> = self.holders_named(name).flat_map(first_of).collect();
-        output.sort_by_key(|job| job.last_token());
-        let jobs = self.views(output.into_iter().take(limit));
+        let mut leased: Vec<_> = self.holders_named(name).flat_map(first_of).collect();
+        leased.sort_by_key(|job| job.last_token());
+        let jobs = self.views(leased.into_iter().take(limit));
         HeldJobs { count: self.holders_named(name).map(|worker| self.held_by(worker)).sum(), jobs }
     }
 

@@ -171,8 +171,7 @@ impl SavedView {
 
     /// The values and final errors of steps, and the waits that were read, in the order in which the job got them.
     pub fn order(&self) -> Vec<(OutcomeKind, &StepName)> {
-        let values =
-            self.steps().iter().map(|value| (value.sequence, OutcomeKind::Step, &value.name));
+        let values = self.steps().iter().map(|step| (step.sequence, OutcomeKind::Step, &step.name));
         let errors = self.workflow().errors.iter().filter(|error| error.retry_at.is_none());
         let waits = self.saved.iter().flat_map(|saved| &saved.waits).filter(|wait| wait.is_read);
         let mut order: Vec<_> = values
@@ -188,7 +187,7 @@ impl SavedView {
         let Some(saved) = &self.saved else { return Vec::new() };
         let follows = |sequence| saved.is_optional(sequence);
         let signals: BTreeSet<_> = self.signals().iter().map(|value| &value.name).collect();
-        let values = saved.steps.iter().map(|value| (value.sequence, &value.name));
+        let values = saved.steps.iter().map(|step| (step.sequence, &step.name));
         let errors = saved.workflow().errors.iter().map(|error| (error.sequence, &error.name));
         let steps = values.chain(errors).filter(|entry| follows(entry.0));
         let waits = saved.waits.iter().filter(|wait| {

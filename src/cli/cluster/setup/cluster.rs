@@ -115,10 +115,10 @@ impl ClusterHosts {
             let dials: Vec<_> = others
                 .map(|server| (server, scope.spawn(|| PeerPortProbeResult::probe(server))))
                 .collect();
-            let response = |dial: thread::ScopedJoinHandle<'_, _>| dial.join().ok();
+            let join = |dial: thread::ScopedJoinHandle<'_, _>| dial.join().ok();
             dials
                 .into_iter()
-                .filter_map(|(server, dial)| Some((server.clone(), response(dial)?)))
+                .filter_map(|(server, dial)| Some((server.clone(), join(dial)?)))
                 .collect()
         })
     }

@@ -129,13 +129,13 @@ impl Settings<'_> {
         let listen = self.kept_address("listen", false);
         let peer_listen =
             self.kept_address("peer_listen", false).filter(|address| address.port() == PEER_PORT);
-        let display = |address: Option<SocketAddr>, port: u16| {
+        let format_address = |address: Option<SocketAddr>, port: u16| {
             address.map_or_else(|| format!("{any}:{port}"), |address| address.to_string())
         };
-        let mut text = format!("listen = {:?}\n", display(listen, HTTP_PORT));
+        let mut text = format!("listen = {:?}\n", format_address(listen, HTTP_PORT));
         // By default, it follows from `listen`.
         if listen.is_some() || peer_listen.is_some() {
-            _ = writeln!(text, "peer_listen = {:?}", display(peer_listen, PEER_PORT));
+            _ = writeln!(text, "peer_listen = {:?}", format_address(peer_listen, PEER_PORT));
         }
         _ = write!(
             text,

@@ -203,7 +203,7 @@ fn has_name_above_values(row: &Row, below: &[Row]) -> bool {
     row.cells.iter().enumerate().any(|(position, name)| {
         let cells = below.iter().filter_map(|row| row.cells.get(position));
         let mut cells = cells.filter(|cell| !cell.is_empty()).peekable();
-        let is_missing = MISSING.iter().any(|text| text.eq_ignore_ascii_case(name));
+        let is_missing = MISSING.iter().any(|marker| marker.eq_ignore_ascii_case(name));
         let is_name = !is_missing && !is_value(name) && !name.contains(char::is_numeric);
         is_name && cells.peek().is_some() && cells.all(|cell| is_value(cell))
     })

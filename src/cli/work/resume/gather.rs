@@ -213,8 +213,8 @@ impl GatherArgs {
             let page = job.retrying_with_body(|| job.client.children(&job.id, &query)).await?;
             drop(running);
             let (rows, next) = (&page.value.items, page.value.next);
-            let indexes =
-                query.after.map_or(0, |number| number + 1)..next.map_or(total, |number| number + 1);
+            let indexes = query.after.map_or(0, |position| position + 1)
+                ..next.map_or(total, |position| position + 1);
             let hidden = (rows.len() < indexes.len()).then(|| {
                 "some children are hidden, because the access token isn't for their queues"
                     .to_owned()

@@ -57,7 +57,7 @@ pub(super) async fn add(mut call: Call) -> Result<Reply, Failure> {
     // A full queue would have the same items replicated again and again. With one too many, the rules still see a partial page.
     let capacity = |state: &State| state.page_capacity(&page);
     let capacity = call.server.handle.read(Consistency::Stale, call.hold, capacity).await;
-    if let Some(capacity) = capacity.ok().and_then(|revision| revision.value) {
+    if let Some(capacity) = capacity.ok().and_then(|read| read.value) {
         page.add.jobs.truncate(capacity + 1);
         page.add.conditions.truncate(capacity + 1);
     }

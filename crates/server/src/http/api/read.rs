@@ -125,8 +125,9 @@ async fn read_after_wait(
     let handle = &call.server.handle;
     let consistency = consistency(query.read.freshness);
     let deadline = Instant::now() + Duration::from_millis(query.read.wait_ms.unwrap_or(0));
-    let has_changed =
-        |seen: Option<&JobRead>| query.after.as_ref().is_some_and(|text| *text != cursor_of(seen));
+    let has_changed = |seen: Option<&JobRead>| {
+        query.after.as_ref().is_some_and(|cursor| *cursor != cursor_of(seen))
+    };
     loop {
         // Reads before it waits, because only then the local replica is known to have the job.
         let mut view = handle.read(consistency, call.hold, |state| read_job(state, job)).await?;

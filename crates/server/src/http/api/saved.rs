@@ -107,10 +107,10 @@ fn topics_of(wait: &WaitView<'_>) -> Vec<StepName> {
 
 /// What `GET /work/get/{work_id}` shows. `None` if the job has saved nothing.
 pub(super) fn summary(job: &JobId, saved: &SavedView) -> Option<SavedSummary> {
-    let step = |value: &NamedValue| StepSummary {
-        name: value.name.clone(),
-        bytes: value.value.len(),
-        saved_at_ms: value.at.0,
+    let step = |step: &NamedValue| StepSummary {
+        name: step.name.clone(),
+        bytes: step.value.len(),
+        saved_at_ms: step.at.0,
     };
     let waits = reached_waits(saved).map(|wait| WaitSummary {
         name: wait.name.clone(),
@@ -265,7 +265,7 @@ pub(super) async fn wait(mut call: Call) -> Result<Reply, Failure> {
         let counts =
             |state: &State| Some(state.children(&work_id)?.set(Some(&name))?.counts.into());
         let counts = call.server.handle.read(Consistency::Stale, call.hold, counts).await;
-        children = counts.ok().and_then(|revision| revision.value);
+        children = counts.ok().and_then(|read| read.value);
     }
     let duplicate = effect == CallEffect::Duplicate;
     Ok(Reply::ok(&WaitResponse { status, work_id, value, children, duplicate, rev }).at(rev))

@@ -115,7 +115,8 @@ fn voters(node: &Handle) -> Vec<String> {
 /// The hint after a removal: stop the node, and how few voters are left; or that there was no such voter.
 fn hint_of_removal(voters: &[String], label: &str, is_duplicate: bool) -> String {
     // This node may learn of the removal a moment after the leader.
-    let left: Vec<&str> = voters.iter().map(String::as_str).filter(|text| *text != label).collect();
+    let left: Vec<&str> =
+        voters.iter().map(String::as_str).filter(|voter| *voter != label).collect();
     let names = left.join(", ");
     let few = match left.len() {
         _ if is_duplicate => {

@@ -55,7 +55,9 @@ pub(super) async fn signer(
     let token = token_in_cluster(server, has_id).await?;
     let names = || signature.headers();
     if names().count() > HEADERS_MAX
-        || !["host", X_AMZ_TARGET.as_str()].iter().all(|text| names().any(|name| name == *text))
+        || !["host", X_AMZ_TARGET.as_str()]
+            .iter()
+            .all(|required| names().any(|name| name == *required))
     {
         return Err(mismatch(&format!(
             "The signature must cover `Host` and `X-Amz-Target`, and at most {HEADERS_MAX} headers."

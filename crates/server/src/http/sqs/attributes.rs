@@ -190,7 +190,7 @@ pub(super) fn is_name(name: &str) -> bool {
             && part.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
     };
     let is_reserved = |(first, _): (&str, &str)| {
-        ["aws", "amazon"].iter().any(|text| first.eq_ignore_ascii_case(text))
+        ["aws", "amazon"].iter().any(|prefix| first.eq_ignore_ascii_case(prefix))
     };
     name.len() <= NAME_MAX
         && name.split('.').all(is_part)

@@ -228,8 +228,8 @@ pub(super) fn batch_response<T: Serialize>(
         }
     }
     Reply::ok(&BatchResponse {
-        successful: Some(successful).filter(|batch_entries| !is_send || !batch_entries.is_empty()),
-        failed: Some(failed).filter(|values| !is_send || !values.is_empty()),
+        successful: Some(successful).filter(|entries| !is_send || !entries.is_empty()),
+        failed: Some(failed).filter(|entries| !is_send || !entries.is_empty()),
     })
 }
 

@@ -137,7 +137,7 @@ pub(super) fn split(needed: &[Range<u64>], stored: &[Range<u64>]) -> [Vec<Range<
     for range in needed {
         let mut at = range.start;
         let overlapping = &stored[stored.partition_point(|stored| stored.end <= range.start)..];
-        for part in overlapping.iter().take_while(|item| item.start < range.end) {
+        for part in overlapping.iter().take_while(|part| part.start < range.end) {
             missing.extend((at < part.start).then_some(at..part.start));
             found.push(at.max(part.start)..range.end.min(part.end));
             at = part.end;

@@ -53,7 +53,7 @@ impl WorkerTiming {
     fn add(&mut self, sample: Duration) {
         if sample <= ROUND_TRIP_MAX {
             self.shortest[0] =
-                Some(self.shortest[0].map_or(sample, |duration| duration.min(sample)));
+                Some(self.shortest[0].map_or(sample, |shortest| shortest.min(sample)));
         }
     }
 
@@ -94,7 +94,7 @@ impl RoundTrips {
         self.workers
             .get(worker)
             .and_then(|worker_timing| worker_timing.shortest[0])
-            .is_some_and(|worker| worker <= NEARBY)
+            .is_some_and(|round_trip| round_trip <= NEARBY)
     }
 
     /// The workers that may be distant, and whose waiting heartbeat can be ended to get a better sample.

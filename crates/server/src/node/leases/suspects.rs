@@ -389,7 +389,7 @@ impl SuspectWorkers {
             // Distant workers must not delay the takeover from nearby workers.
             let (nearby, distant): (BTreeMap<_, _>, _) =
                 suspects.into_iter().partition(|(worker, _)| self.silence_of(worker) == SILENCE);
-            for suspects in [nearby, distant].into_iter().filter(|map| !map.is_empty()) {
+            for suspects in [nearby, distant].into_iter().filter(|group| !group.is_empty()) {
                 let (this, requests) = (Arc::clone(&self), Arc::clone(&requests));
                 let looking = async move { this.investigate(suspects, &requests).await };
                 self.shared.lifecycle.spawn_until_stopped(looking);

@@ -184,7 +184,7 @@ impl Disk for UsageTrackingDisk {
 
     fn remove(&self, path: &Path) -> io::Result<()> {
         if !self.lengths().contains_key(path)
-            && self.disk.list(path.parent().unwrap_or(path))?.iter().any(|item| item == path)
+            && self.disk.list(path.parent().unwrap_or(path))?.iter().any(|listed| listed == path)
         {
             // An earlier process left this file. Its space is needed before the next measurement.
             drop(self.open(path));

@@ -126,9 +126,9 @@ impl PayloadFile {
             self.file.write_at(&bytes, start + written)?;
             written += bytes.len() as u64;
         }
-        let mut locations = self.offsets.write().expect(UNPOISONED);
+        let mut offsets = self.offsets.write().expect(UNPOISONED);
         for (rev, payload) in payloads {
-            locations.add(*rev, payload.len());
+            offsets.add(*rev, payload.len());
         }
         Ok(written)
     }
