@@ -219,9 +219,9 @@ impl State {
                     .is_some_and(|failure| failure == dependency::reason(id, JobState::Expired))
         };
         for id in job.depends_on().iter().collect::<BTreeSet<_>>() {
-            let found = self.dependency_of(job, id);
-            let state = found.as_ref().map(|found| self.state_for_dependents(found));
-            let is_gone = match &found {
+            let existing = self.dependency_of(job, id);
+            let state = existing.as_ref().map(|found| self.state_for_dependents(found));
+            let is_gone = match &existing {
                 _ if state == Some(JobState::Completed) => {
                     found.completed += 1;
                     false
