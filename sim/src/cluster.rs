@@ -154,7 +154,7 @@ pub struct Cluster<'a> {
     sim: Sim<'a>,
     rng: StdRng,
     hosts: Vec<Host>,
-    restriction: Reachability,
+    reachability: Reachability,
     /// Cut links and until when.
     cuts: Vec<(CutLinks, Duration)>,
     /// Whether `cuts` is not yet what is applied.
@@ -210,7 +210,7 @@ impl Cluster<'_> {
             .tcp_capacity(SOCKET_PACKETS)
             .enable_random_order()
             .build();
-        let restriction = Reachability::default();
+        let reachability = Reachability::default();
         let (deliveries, datagram_faults) =
             (DeliveryCounter::default(), DatagramFaultInjector::default());
         let (orders, ordered) = watch::channel(None);
@@ -230,7 +230,7 @@ impl Cluster<'_> {
                 label: Arc::new(Mutex::new(name)),
                 net: SimNet {
                     place,
-                    restriction: restriction.clone(),
+                    reachability: reachability.clone(),
                     deliveries: deliveries.clone(),
                     recorder: recorder.clone(),
                 },
@@ -268,7 +268,7 @@ impl Cluster<'_> {
             sim,
             rng,
             hosts,
-            restriction,
+            reachability,
             cuts: Vec::new(),
             are_cuts_new: false,
             applied_cuts: CutLinks::new(),
@@ -569,7 +569,7 @@ impl Cluster<'_> {
         self.counts.late_responses += 1;
         let mut until = self.elapsed() + lasts;
         for place in (0..self.size()).filter(|place| *place != leader) {
-            self.restriction.delay_responses(place, leader, until);
+            self.reachability.delay_responses(place, leader, until);
             until += BETWEEN_RESPONSES;
         }
     }
@@ -609,7 +609,7 @@ impl Cluster<'_> {
         // First the power: what tasks do as they are dropped must not reach the disk.
         host.body.disk.cut_power_after(0);
         *host.body.handle.lock().expect("nobody panics with a handle") = None;
-        self.restriction.set_down(place, true);
+        self.reachability.set_down(place, true);
         self.sim.crash(HOSTS[place]);
         host.body.disk.crash(seed);
         host.dies_at = None;
@@ -648,7 +648,7 @@ impl Cluster<'_> {
             self.prepare_clocks_for_boot(place);
             self.note(&format!("{} starts", HOSTS[place]));
             self.hosts[place].down_until = None;
-            self.restriction.set_down(place, false);
+            self.reachability.set_down(place, false);
             self.sim.bounce(HOSTS[place]);
         }
         Ok(())
@@ -824,7 +824,7 @@ impl Cluster<'_> {
         for (from, to) in wanted.difference(&self.applied_cuts) {
             self.sim.partition_oneway(HOSTS[*from], HOSTS[*to]);
         }
-        self.restriction.set_cuts(wanted.clone());
+        self.reachability.set_cuts(wanted.clone());
         self.applied_cuts = wanted;
     }
 

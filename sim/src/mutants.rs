@@ -70,12 +70,12 @@ const SCENARIOS: [(&str, &str); 12] = [
 ];
 
 /// The names that are asked for; `None` when one is not known.
-pub fn names(filter_text: &str) -> Option<Vec<String>> {
+pub fn names(requested: &str) -> Option<Vec<String>> {
     let known = MUTANTS.map(|(name, _)| name.to_owned());
-    if filter_text == "all" {
+    if requested == "all" {
         return Some(known.into());
     }
-    let names: Vec<String> = filter_text.split(',').map(str::to_owned).collect();
+    let names: Vec<String> = requested.split(',').map(str::to_owned).collect();
     names.iter().all(|name| known.contains(name)).then_some(names)
 }
 

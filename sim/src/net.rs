@@ -117,7 +117,7 @@ pub struct SimNet {
     /// The host.
     pub place: HostIndex,
     /// Who can reach whom.
-    pub restriction: Reachability,
+    pub reachability: Reachability,
     /// How often bytes came out of a connection, on any host.
     pub deliveries: DeliveryCounter,
     /// Where it counts the connections with TLS.
@@ -134,7 +134,7 @@ impl Net for SimNet {
             let Some(to) = HOSTS.iter().position(|host| *host == name) else {
                 return Err(io::ErrorKind::ConnectionRefused.into());
             };
-            match self.restriction.fate(self.place, to) {
+            match self.reachability.fate(self.place, to) {
                 ConnectOutcome::Silent => std::future::pending().await,
                 ConnectOutcome::Refused => {
                     tokio::time::sleep(REFUSAL).await;
@@ -143,7 +143,7 @@ impl Net for SimNet {
                 ConnectOutcome::Open => {
                     let stream = TcpStream::connect(address).await?;
                     let responses = ResponseDelay {
-                        restriction: self.restriction.clone(),
+                        reachability: self.reachability.clone(),
                         ends: (to, self.place),
                         arrival: None,
                     };
@@ -193,7 +193,7 @@ impl SimNet {
 
 /// Delays the responses on a connection to the host that opened it.
 struct ResponseDelay {
-    restriction: Reachability,
+    reachability: Reachability,
     /// The host that responds, and the one that it responds to.
     ends: (HostIndex, HostIndex),
     arrival: Option<Pin<Box<Sleep>>>,
@@ -203,7 +203,7 @@ impl ResponseDelay {
     /// Ready while none is under way.
     fn poll_arrived(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let (from, to) = self.ends;
-        while let Some(left) = self.restriction.responses_arrive_in(from, to) {
+        while let Some(left) = self.reachability.responses_arrive_in(from, to) {
             let arrival = self.arrival.insert(Box::pin(sleep(left)));
             ready!(arrival.as_mut().poll(context));
         }
@@ -251,7 +251,7 @@ impl AsyncWrite for SimStream {
             self.net.recorder.count(TLS_CONNECTIONS);
         }
         let (drops_large, corrupts) = {
-            let (links, from) = (self.net.restriction.0.lock(), self.net.place);
+            let (links, from) = (self.net.reachability.0.lock(), self.net.place);
             let links = links.expect("nothing panics in here");
             let to = self.responses.as_ref().map(|responses| responses.ends.0);
             let corrupts = to.is_some_and(|to| links.corrupting.contains(&(from, to)));

@@ -37,10 +37,10 @@ pub async fn submit_changes(
             && by == place
         {
             while !orders.has_changed().unwrap_or(false) {
-                let filter_text = handle.change_voters(change.clone(), TIMEOUT, TIMEOUT).await;
+                let change_state = handle.change_voters(change.clone(), TIMEOUT, TIMEOUT).await;
                 let now = turmoil::sim_elapsed().unwrap_or_default();
-                recorder.note(now, &format!("{change}: {filter_text:?}"));
-                if let Ok(ChangeState::Ended(Ok(made))) = filter_text {
+                recorder.note(now, &format!("{change}: {change_state:?}"));
+                if let Ok(ChangeState::Ended(Ok(made))) = change_state {
                     if !made.is_duplicate {
                         recorder.count(counted_as(&change));
                     }

@@ -262,17 +262,17 @@ impl Client {
     async fn ask(&mut self, call: &Call) -> CallOutcome {
         let mut last = CallOutcome::Info(failure("never_asked", false));
         for _ in 0..=REPEATS {
-            let (handle, filter_text) = (&self.handle, Invocation::of(call));
+            let (handle, invocation) = (&self.handle, Invocation::of(call));
             last = match call.f {
                 OperationKind::Get => {
-                    self.process.run(call.f, filter_text, read(handle, call)).await
+                    self.process.run(call.f, invocation, read(handle, call)).await
                 }
                 OperationKind::Claim => {
-                    self.process.run(call.f, filter_text, claim(handle, call)).await
+                    self.process.run(call.f, invocation, claim(handle, call)).await
                 }
                 _ => {
                     let submitted = self.submit(command_of(call));
-                    self.process.run(call.f, filter_text, async { ending(submitted.await) }).await
+                    self.process.run(call.f, invocation, async { ending(submitted.await) }).await
                 }
             };
             if !matches!(last, CallOutcome::Info(_)) {
@@ -446,9 +446,9 @@ fn failure(kind: &str, sent: bool) -> OperationError {
 
 fn answered(rev: u64, response: CommandReply) -> CallOutcome {
     let ok = |res: Value| CallOutcome::Ok { rev, grant: None, res };
-    let effect = |effect: CallEffect| ok(json!({"duplicate": effect == CallEffect::Duplicate}));
+    let report = |effect: CallEffect| ok(json!({"duplicate": effect == CallEffect::Duplicate}));
     match response {
-        CommandReply::Added(added) => effect(added[0].effect),
+        CommandReply::Added(added) => report(added[0].effect),
         CommandReply::Claimed(claimed) => match claimed.into_iter().next() {
             None => ok(Value::Null),
             Some(ClaimedJob::Granted(grant)) => {
@@ -501,7 +501,7 @@ fn answered(rev: u64, response: CommandReply) -> CallOutcome {
         | CommandReply::Waited { effect: first, .. }
         | CommandReply::Signalled(first)
         | CommandReply::ChildrenAdded { effect: first, .. }
-        | CommandReply::WorkerDown(first) => effect(first),
+        | CommandReply::WorkerDown(first) => report(first),
         CommandReply::Evicted(steps) => ok(json!({"steps": steps})),
         CommandReply::SharePaused
         | CommandReply::LeaseSet

@@ -81,7 +81,7 @@ impl Cluster<'_> {
 
     /// The links between the hosts.
     pub fn links(&self) -> &Reachability {
-        &self.restriction
+        &self.reachability
     }
 
     /// Lets a host refuse to start because it has lost data.
