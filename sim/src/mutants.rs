@@ -112,36 +112,42 @@ pub fn table(names: &[String], seeds: u64) -> u8 {
     if survivors == 0 { VALID } else { VIOLATED }
 }
 
-/// Runs the bug's scenario, or else seeds until one is violated. Returns that run's name and what it violated.
+/// Runs seeds until one is violated, with the bug's scenario if it has one. Returns that run's name and what it violated.
 ///
 /// The first seed catches most bugs, so it runs alone. The others run on all cores.
 fn catch(mutant: &str, seeds: u64) -> io::Result<Option<(String, String)>> {
-    if let Some((_, scenario)) = SCENARIOS.iter().find(|(name, _)| *name == mutant) {
-        return first_violation(mutant, "--fault", &[(*scenario).to_owned()]);
-    }
+    let scenario = SCENARIOS.iter().find(|(name, _)| *name == mutant).map(|(_, name)| *name);
     let cores = thread::available_parallelism().map_or(1, usize::from);
     let all: Vec<String> = (1..=seeds).map(|seed| seed.to_string()).collect();
     let (first, others) = all.split_at(all.len().min(1));
     for some in iter::once(first).chain(others.chunks(cores)) {
-        if let Some(caught) = first_violation(mutant, "--seed", some)? {
-            return Ok(Some(caught));
+        if let Some((seed, violated)) = first_violation(mutant, scenario, some)? {
+            let run = scenario.map_or(seed.clone(), |scenario| format!("{scenario}, seed {seed}"));
+            return Ok(Some((run, violated)));
         }
     }
     Ok(None)
 }
 
-/// Starts a run for each value of the flag, all at once. When one is violated, it ends the others.
+/// Starts a run for each seed, all at once. When one is violated, it ends the others.
 fn first_violation(
     mutant: &str,
-    flag: &str,
-    values: &[String],
+    scenario: Option<&str>,
+    seeds: &[String],
 ) -> io::Result<Option<(String, String)>> {
     let (ended, reports) = mpsc::channel();
     let mut runs = Vec::new();
-    for (place, value) in values.iter().enumerate() {
+    for (place, seed) in seeds.iter().enumerate() {
         let (output, input) = io::pipe()?;
         let mut command = Command::new(std::env::current_exe()?);
-        command.args([flag, value]).env("MUTANT", mutant).stdout(input.try_clone()?).stderr(input);
+        if let Some(scenario) = scenario {
+            command.args(["--fault", scenario]);
+        }
+        command
+            .args(["--seed", seed])
+            .env("MUTANT", mutant)
+            .stdout(input.try_clone()?)
+            .stderr(input);
         runs.push(KillOnDrop(command.spawn()?));
         let ended = ended.clone();
         thread::spawn(move || ended.send((place, io::read_to_string(output))));
@@ -150,10 +156,10 @@ fn first_violation(
     for (place, report) in reports {
         let (status, report) = (runs[place].0.wait()?, report?);
         if has_panicked(status) {
-            return Ok(Some((values[place].clone(), panic_in(&report))));
+            return Ok(Some((seeds[place].clone(), panic_in(&report))));
         }
         if status.code() == Some(i32::from(VIOLATED)) {
-            return Ok(Some((values[place].clone(), violated_promises(&report))));
+            return Ok(Some((seeds[place].clone(), violated_promises(&report))));
         }
     }
     Ok(None)

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use quorate::node::{Handle, ProblemCode};
+use rand::RngExt as _;
 
 use super::script::{STEP_TIMEOUT, Script, ScriptError, Step, require};
 use crate::{
@@ -81,6 +82,9 @@ fn rollback(script: &mut Script, variant: Variant) -> Step {
     if variant == Variant::Purge {
         script.snapshot(victim)?;
         script.snapshot(stale)?;
+        // The snapshot races with the other checks, which run on timers. So the seed chooses the time of the return.
+        let delay = Duration::from_millis(script.rng.random_range(0..1000));
+        script.sleep(delay)?;
     }
     script.settle()?;
 
