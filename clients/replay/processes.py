@@ -24,8 +24,8 @@ _INTERPRETERS = Path(__file__).resolve().parent / "interpreters"
 
 
 @functools.cache
-def _built_go() -> Path:
-    """Build the Go interpreter."""
+def built_go() -> Path:
+    """Build the Go interpreter once, and return its path."""
     program = Path(tempfile.mkdtemp(prefix="replay-go-")) / "worker"
     atexit.register(shutil.rmtree, program.parent)
     subprocess.run(
@@ -109,7 +109,7 @@ class Client:
             flags = ["--slots", slots, "--no-gossip"]
             command = [self.binary, "worker", folder.name, *flags, "--", "bash", _INTERPRETERS / "worker.sh"]
         elif self.is_compiled:
-            command = [_built_go() if self.name == "go" else self.binary.parent / "examples/replay-worker", *command]
+            command = [built_go() if self.name == "go" else self.binary.parent / "examples/replay-worker", *command]
         elif self.name == "typescript":
             command = ["node", _INTERPRETERS / "worker.cjs", self.folder / "typescript/dist/cjs/index.js", *command]
         else:

@@ -26,7 +26,7 @@ from batches import run_batch, split
 from cases import Case
 from checker import violations
 from planted import BUGS, CLIENTS_FOLDER
-from processes import CLIENTS, Client, Server
+from processes import CLIENTS, Client, Server, built_go
 from programs import Generator, for_shell, walk
 from proxy import FAULTS
 
@@ -175,6 +175,9 @@ async def _main() -> bool:
     if not (options.client or shutil.which("go")):
         print("go: skipped, because it isn't on the PATH")
         clients = [it for it in clients if it.name != "go"]
+    if any(client.name == "go" for client in clients):
+        # A build blocks the event loop, and the server closes a connection whose request is that late.
+        built_go()
     if has_passed := all(await asyncio.gather(*(tests[options.test](test, it) for it in clients))):
         shutil.rmtree(folder, ignore_errors=True)
     return has_passed
