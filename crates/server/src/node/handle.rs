@@ -198,16 +198,14 @@ impl Handle {
     }
 
     /// Ends jobs of a worker and claims its next jobs in one step, without waiting for a job.
-    /// `client_may_retry` says whether the caller chose the claim's request id, and so may repeat
-    /// the call. Returns one outcome for each end, the claimed jobs, and the revision after the
-    /// claim. No jobs are claimed if all ends are refused, or if the claim is refused. Otherwise
-    /// like [`Handle::submit`].
+    /// Returns one outcome for each end, the claimed jobs, and the revision after the claim. No jobs
+    /// are claimed if all ends are refused, or if the claim is refused. The jobs stay leased if the
+    /// future is dropped, because the caller may repeat the call. Otherwise like [`Handle::submit`].
     pub async fn end_and_claim(
         &self,
         ends: Vec<Command>,
         claim: impl Into<RankedClaim>,
         hold: Duration,
-        client_may_retry: bool,
     ) -> Result<(Vec<Outcome>, Vec<ClaimedJob>, Rev), Unavailable> {
         self.require_running()?;
         let node = self.node();
@@ -218,14 +216,7 @@ impl Handle {
         node.sessions.record_claim(&claim.with.claim);
         node.suspect_workers.record(&claim.with.claim.worker);
 
-        let deadline = Instant::now() + hold;
-        let (ended, mut claimed, rev) =
-            node.claims.end_and_claim(ends, claim, deadline, client_may_retry).await?;
-        if !client_may_retry {
-            // An earlier attempt of this node was granted the lost jobs and released them.
-            claimed.retain(|job| matches!(job, ClaimedJob::Granted(_)));
-        }
-        Ok((ended, claimed, rev))
+        node.claims.end_and_claim(ends, claim, Instant::now() + hold).await
     }
 
     async fn claim_as(

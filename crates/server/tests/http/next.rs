@@ -120,37 +120,71 @@ async fn a_repeated_end_brings_the_same_job() {
     }
 }
 
-// Situation: a worker ends a job and is gone before it can read the answer. Claim: another worker soon gets the next job,
-// at its first attempt.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repeated_end_without_a_request_id_claims_no_further_job() {
+    let site = TestNode::start().await;
+    let mut work = first_of(&site, &["a", "b", "c", "d"]).await;
+    let failure = json!({"retry_in_ms": "1h", "next": next()["next"]});
+    for (verb, body, expected) in [("complete", next(), "b"), ("fail", failure, "c")] {
+        let first = site.settle(verb, &work, body.clone()).await;
+        let second = site.settle(verb, &work, body).await;
+        assert_eq!(second["next"]["work_id"], expected, "{verb}");
+        assert_eq!(second["next"]["token"], first["next"]["token"], "{verb}");
+        work = second["next"].clone();
+    }
+    assert_eq!(site.state_of("d").await, "pending");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repeated_end_brings_no_job_that_has_ended_since() {
+    let site = TestNode::start().await;
+    let work = first_of(&site, &["a", "b", "c"]).await;
+    let first = site.settle("complete", &work, next()).await;
+    site.settle("complete", &first["next"], json!({})).await;
+    assert_eq!(site.settle("complete", &work, next()).await["next"], Value::Null);
+    assert_eq!(site.state_of("c").await, "pending");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_batch_that_only_overlaps_an_earlier_one_brings_other_jobs() {
+    let site = TestNode::start().await;
+    let a = first_of(&site, &["a", "b", "c"]).await;
+    let a = json!({"work_id": "a", "token": a["token"]});
+    let next = json!({"node_id": "w1", "max": 1});
+    let ended = site.call("/work/complete_batch", json!({"items": [a], "next": next})).await;
+    let b = json!({"work_id": "b", "token": ended["next"][0]["token"]});
+    let ended = site.call("/work/complete_batch", json!({"items": [a, b], "next": next})).await;
+    assert_eq!(ended["next"][0]["work_id"], "c");
+}
+
+// Situation: a worker's connection breaks while the response arrives, and it repeats the call. Claim: it gets the same jobs.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
-async fn a_next_job_whose_answer_cannot_be_written_goes_back() {
+async fn next_jobs_whose_response_cannot_be_written_come_with_the_repeated_call() {
     let site = TestNode::start().await;
     let payload = "x".repeat(1_000_000);
     site.add(json!({"work_id": "a", "queue": "q"})).await;
     let work = site.claim().await;
-    for job in 0..8 {
+    for job in 0..4 {
         site.add(json!({"work_id": format!("b{job}"), "queue": "q", "payload": payload})).await;
     }
     let completion = json!({"work_id": "a", "token": work["token"]});
-    let next = json!({"node_id": "gone", "max": 8, "lease_ms": "1h"});
-    let body = json!({"items": [completion], "next": next}).to_string();
+    let next = json!({"node_id": "w1", "max": 3, "lease_ms": "1h"});
+    let batch = json!({"items": [completion], "next": next});
+    let body = batch.to_string();
     let head = "POST /work/complete_batch HTTP/1.1\r\nHost: localhost\r\nContent-Length: ";
     let mut stream = site.connect().await;
     let request = format!("{head}{}\r\n\r\n{body}", body.len());
     stream.write_all(request.as_bytes()).await.unwrap();
     stream.readable().await.unwrap();
-    assert_eq!(site.state_of("b0").await, "claimed", "the answer has begun to arrive");
+    assert_eq!(site.state_of("b0").await, "claimed", "the response has begun to arrive");
     drop(stream);
-    let mut count = 0;
-    while count < 8 {
-        let next = json!({"node_id": "w2", "max": 8, "wait_ms": 20_000});
-        let claimed = site.call("/work/claim_batch", next).await;
-        assert_eq!(claimed["status"], "claimed", "{count} of 8");
-        let items = claimed["items"].as_array().unwrap();
-        assert!(items.iter().all(|item| item["attempt"] == 1));
-        count += items.len();
-    }
+
+    let repeated = site.call("/work/complete_batch", batch).await;
+    let jobs = repeated["next"].as_array().unwrap();
+    assert_eq!(jobs.iter().map(|job| &job["work_id"]).collect::<Vec<_>>(), ["b0", "b1", "b2"]);
+    assert!(jobs.iter().all(|job| job["attempt"] == 1));
+    assert_eq!(site.state_of("b3").await, "pending");
 }
 
 // Situation: a worker whose resources are used up ends its job, and so does the worker that holds a group, in a queue that

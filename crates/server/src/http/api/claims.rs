@@ -2,7 +2,9 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use state::{ClaimedJob, Command, LeaseRef, Outcome, Rev, Version};
+use data_encoding::HEXLOWER;
+use sha2::{Digest as _, Sha256};
+use state::{ClaimedJob, Command, LeaseRef, Outcome, RequestId, Rev, Version};
 use wire::{ClaimBatchResponse, ClaimKind, ClaimRequest, ClaimResponse, Done, Work};
 
 use super::dependencies;
@@ -100,25 +102,19 @@ async fn claim_jobs(mut call: Call, kind: ClaimKind) -> Result<ClaimedJobs, Fail
     Ok(ClaimedJobs { work, rev, delivery: JobDeliveryGuard(delivery) })
 }
 
-/// The next jobs of a worker that has ended others. They are released if the response can't be
-/// written.
+/// The next jobs of a worker that has ended others.
 #[derive(Default)]
 pub(super) struct NextJobs {
     pub(super) work: Vec<Work>,
     /// The revision after the claim.
     pub(super) rev: Rev,
-    delivery: JobDeliveryGuard,
-}
-
-impl NextJobs {
-    /// Sends the jobs with this response.
-    pub(super) fn attach_to(self, response: Reply) -> Reply {
-        self.delivery.attach_to(response)
-    }
 }
 
 /// Ends jobs, and claims the worker's next jobs. A claim that can't be made now gets no jobs: the
 /// end of a job is never refused because of it.
+///
+/// A worker that gets no response repeats the call, and then gets the same jobs. So they stay
+/// leased even if the response can't be written.
 pub(super) async fn end_and_claim(
     call: &Call,
     ends: Vec<Command>,
@@ -127,8 +123,8 @@ pub(super) async fn end_and_claim(
 ) -> Result<(Vec<Outcome>, NextJobs), Failure> {
     let handle = &call.server.handle;
     next.node_id = call.worker(next.node_id);
-    let client_may_retry = next.request_id.is_some();
-    let request_id = next.request_id.clone().unwrap_or_else(|| call.fresh_request_id());
+    let has_request_id = next.request_id.is_some();
+    let request_id = next.request_id.clone().unwrap_or_else(|| request_id_after(&ends));
     let wants_dependencies = next.dependencies;
     let claim = command::claim(next, kind, request_id);
     call.claims_within(&claim.with.claim.queues)?;
@@ -140,24 +136,21 @@ pub(super) async fn end_and_claim(
 
     call.require_log_version(Version::OLDEST_SERVED).await?;
     let ends = call.restrict(ends)?;
-    let ended = handle.end_and_claim(ends, claim, call.hold, client_may_retry).await;
-    let (outcomes, claimed, rev) = ended.map_err(|error| refusal(handle, error))?;
+    let ended = handle.end_and_claim(ends, claim, call.hold).await;
+    let (outcomes, mut claimed, rev) = ended.map_err(|error| refusal(handle, error))?;
+    if !has_request_id {
+        // Only a worker that names its claims expects to hear of lost jobs.
+        claimed.retain(|job| matches!(job, ClaimedJob::Granted(_)));
+    }
     if claimed.is_empty() {
         call.server.turns.record_idle_worker();
     }
 
-    // As in `claim_jobs`, the guard releases the jobs unless the client can retry the claim.
-    let grants = if client_may_retry {
-        None
-    } else {
-        Some(UndeliveredJobs::new(handle.clone(), leases_of(&claimed)))
-    };
     let job_dependencies = if wants_dependencies && !claimed.is_empty() {
         Box::pin(dependencies::dependencies_of_claimed(call, &claimed)).await
     } else {
         Ok(BTreeMap::new())
     };
-    let delivery = JobDeliveryGuard(grants.map(|grants| (Arc::clone(&call.activity), grants)));
     let Ok(job_dependencies) = job_dependencies else {
         // The jobs are ended, so the call must not fail. The worker claims again.
         return Ok((outcomes, NextJobs::default()));
@@ -167,7 +160,23 @@ pub(super) async fn end_and_claim(
     if wants_dependencies {
         dependencies::attach(&mut work, job_dependencies);
     }
-    Ok((outcomes, NextJobs { work, rev, delivery }))
+    Ok((outcomes, NextJobs { work, rev }))
+}
+
+/// The request id of a `next` claim that has none. It is the same only for calls that end the same
+/// attempts in the same way.
+fn request_id_after(ends: &[Command]) -> RequestId {
+    let mut hash = Sha256::new();
+    for end in ends {
+        let is_completion = end.completion().is_some();
+        hash.update([u8::from(is_completion)]);
+        for lease in end.leases() {
+            hash.update(lease.token.0.to_le_bytes());
+        }
+    }
+
+    let digits = HEXLOWER.encode(&hash.finalize()[..10]);
+    RequestId::parse(&format!("next:{digits}")).expect("hex digits are a name")
 }
 
 fn leases_of(claimed: &[ClaimedJob]) -> Vec<LeaseRef> {

@@ -131,7 +131,7 @@ async fn end(
     let Some(mut next) = next else { return Ok(Reply::ok(&response).at(response.rev)) };
     let rev = response.rev.max(next.rev);
     let body = AndNext { answer: response, next: next.work.pop() };
-    Ok(next.attach_to(Reply::ok(&body).at(rev)))
+    Ok(Reply::ok(&body).at(rev))
 }
 
 pub(super) async fn complete_batch(mut call: Call) -> Result<Reply, Failure> {
@@ -183,10 +183,10 @@ pub(super) async fn complete_batch(mut call: Call) -> Result<Reply, Failure> {
     }
     call.attach_hints(added, rev).await;
 
-    let Some(mut next) = next else { return Ok(Reply::ok(&response).at(rev)) };
+    let Some(next) = next else { return Ok(Reply::ok(&response).at(rev)) };
     let rev = rev.max(next.rev);
-    let body = AndNext { answer: response, next: mem::take(&mut next.work) };
-    Ok(next.attach_to(Reply::ok(&body).at(rev)))
+    let body = AndNext { answer: response, next: next.work };
+    Ok(Reply::ok(&body).at(rev))
 }
 
 fn completed(work_id: JobId, outcome: Outcome, index: usize) -> Item<SettleResponse> {

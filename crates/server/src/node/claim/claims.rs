@@ -152,18 +152,15 @@ impl ClaimRouter {
         ends: Vec<Command>,
         claim: RankedClaim,
         deadline: Instant,
-        client_may_retry: bool,
     ) -> Result<(Vec<Outcome>, Vec<ClaimedJob>, Rev), Unavailable> {
         let mut commands = ends;
         commands.push(claim.into_command());
 
         let router = Arc::clone(self);
-        let release_scope =
-            if client_may_retry { ReleaseScope::Nothing } else { ReleaseScope::All };
-        // If the caller goes away, the delivery is dropped, which releases its jobs.
+        // If the caller goes away, the delivery is dropped, which wakes a waiting repeat of the claim.
         let ending = self.lifecycle.run_to_end(async move {
             let (ended, claimed) = router.end_and_claim_now(&commands, deadline).await?;
-            let delivery = router.grants.delivery(claimed, release_scope, Arc::default());
+            let delivery = router.grants.delivery(claimed, ReleaseScope::Nothing, Arc::default());
             Ok::<_, Unavailable>((ended, delivery))
         });
         let (ended, delivery) = ending.await?;
