@@ -157,3 +157,21 @@ fn more_than_a_hundred_matching_jobs_require_a_limit() {
     user.queue(&["cancel", "--queue", "mail"]).with_code(0);
     assert_eq!(count("cancelled"), "200");
 }
+
+#[test]
+#[ignore = "slow"]
+fn a_retry_of_a_queue_fails_when_the_queue_is_full() {
+    let (user, _server) = after_a_bad_night();
+    user.queue(&["set-queue", "mail", "--max-jobs", "3"]).with_code(0);
+
+    let first = user.queue(&["retry", "--queue", "mail", "--all"]);
+    assert!(first.stderr.contains("stopped: queue mail is full"), "{}", first.stderr);
+    assert_eq!(first.with_code(5).lines().count(), 3);
+    assert_eq!(user.queue(&["retry", "--queue", "mail", "--limit", "2"]).with_code(5), "");
+
+    user.queue(&["set-queue", "mail", "--max-jobs", "none"]).with_code(0);
+    assert_eq!(
+        user.queue(&["retry", "--queue", "mail", "--all"]).with_code(0).lines().count(),
+        197
+    );
+}

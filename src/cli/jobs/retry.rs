@@ -217,43 +217,61 @@ async fn retry_many(
     state: JobState,
     limit: Option<u64>,
 ) -> Result<Exit, Failure> {
+    let is_for_all = limit.is_none();
     let mut left = match limit {
         Some(limit) => limit,
         None => count_in(session, queue, state).await?.max(1),
     };
     let mut pages = PagePrinter::new(session.style, "work_ids");
     let mut count = 0;
-    loop {
+    let last = loop {
         let limit = page_size(left);
-        let which = Retried::Jobs(RetriedJobs { queue: queue.clone(), state, limit });
-        let request = RetryRequest {
-            which,
-            fresh: false,
-            from: None,
-            only: Vec::new(),
-            force: false,
-            ignore_dependencies: false,
-            dry_run: false,
-            request_id: None,
-        };
-        let response = session.client.retry(request).await;
+        let response = session.client.retry(request_for(queue, state, limit)).await;
         let response = response.map_err(|error| after(Failure::from(error), count))?;
-        let round = &response.value;
-        count += round.count;
-        left = left.saturating_sub(round.count as u64);
-        if left == 0 || round.count < limit as usize {
-            if let Some(skipped) = round.skipped.filter(|_| left > 0) {
-                let bulk = BulkOperation::for_any_state(BulkVerb::Retry);
-                print_stderr(&bulk.skipped(skipped as u64));
-            }
-            let rest = json!({"status": round.status, "count": count, "dry_run": false,
-                              "more": round.more, "rev": round.rev});
-            pages.finish(&without_table(&response), &rest, Some(&summary(count, round)))?;
-            return Ok(Exit::OK);
+        count += response.value.count;
+        left = left.saturating_sub(response.value.count as u64);
+        if left == 0 || response.value.count < limit as usize {
+            break response;
         }
         // Continue even if the reader closed the pipe: the user still wants the jobs retried.
         pages.print(&without_table(&response))?;
+    };
+
+    let round = &last.value;
+    if let Some(skipped) = round.skipped.filter(|_| left > 0) {
+        print_stderr(&BulkOperation::for_any_state(BulkVerb::Retry).skipped(skipped as u64));
     }
+    // Under a limit, the jobs that are left may just have failed again.
+    let is_stopped = left > 0 && round.more && (is_for_all || is_full(session, queue, state).await);
+    if is_stopped {
+        print_stderr(&format!("stopped: queue {queue} is full\n"));
+    }
+
+    let rest = json!({"status": round.status, "count": count, "dry_run": false,
+                      "more": round.more, "rev": round.rev});
+    let note = summary(count, &RetryResponse { more: round.more && !is_stopped, ..round.clone() });
+    pages.finish(&without_table(&last), &rest, Some(&note))?;
+    Ok(if is_stopped { Exit::UNAVAILABLE } else { Exit::OK })
+}
+
+fn request_for(queue: &QueueName, state: JobState, limit: u32) -> RetryRequest {
+    RetryRequest {
+        which: Retried::Jobs(RetriedJobs { queue: queue.clone(), state, limit }),
+        fresh: false,
+        from: None,
+        only: Vec::new(),
+        force: false,
+        ignore_dependencies: false,
+        dry_run: false,
+        request_id: None,
+    }
+}
+
+/// Whether a queue has jobs in a state, but no capacity to retry one.
+async fn is_full(session: &Session, queue: &QueueName, state: JobState) -> bool {
+    let request = RetryRequest { dry_run: true, ..request_for(queue, state, 1) };
+    let Ok(Answer { value: found, .. }) = session.client.retry(request).await else { return false };
+    found.more && found.count == 0 && found.skipped.is_none()
 }
 
 /// Counts the jobs of a queue in a state.
