@@ -105,7 +105,7 @@ pub(crate) fn start(
     if let Some(cluster_id) = cluster_id {
         engine.belong_to(cluster_id, now);
     }
-    tracing::info!(%name, %address, ?profile, key_id = engine.key_id(), "gossip begins");
+    tracing::info!(%name, %address, profile = profile.as_str(), key_id = engine.key_id(), "gossip begins");
     let task = GossipTask {
         cluster,
         engine,

@@ -78,6 +78,18 @@ pub enum SuspicionReason {
     },
 }
 
+impl SuspicionReason {
+    /// What happened to the leader, for the log.
+    pub(crate) fn describe(self) -> &'static str {
+        match self {
+            Self::Refused => "its process has ended",
+            Self::Restarted => "it was restarted",
+            Self::Silent { takes_connections: true } => "it hangs",
+            Self::Silent { takes_connections: false } => "it is unreachable",
+        }
+    }
+}
+
 /// A leader's view of the replication to the other replicas at one moment.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ReplicationStatus {

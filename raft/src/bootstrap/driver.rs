@@ -508,7 +508,7 @@ impl Bootstrapper {
 
     async fn save(&self, record: &mut BootstrapRecord, next: BootstrapRecord) -> io::Result<()> {
         if *record != next {
-            tracing::info!(state = ?next.state, "bootstrap");
+            tracing::info!("{}", next.state.describe());
             let (directory, written) = (self.directory.clone(), next.clone());
             let saved = self.blocking.run(move || write(&directory, &written)).await;
             saved.inspect_err(|error| {

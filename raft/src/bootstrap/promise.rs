@@ -42,6 +42,19 @@ pub(crate) enum BootstrapState {
     Member { cluster_id: u64, founded: Option<ClusterProposal> },
 }
 
+impl BootstrapState {
+    /// The log message for a change to this state.
+    pub(crate) fn describe(&self) -> &'static str {
+        match self {
+            Self::Free => "this server is in no cluster yet",
+            Self::Proposing(_) => "proposing a new cluster",
+            Self::Promised(_) => "agreed to another server's proposal of a new cluster",
+            Self::Barred => "the cluster already exists, so this server waits to be added",
+            Self::Member { .. } => "this server is a member of the cluster",
+        }
+    }
+}
+
 /// The persistent part of a node's bootstrap state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct BootstrapRecord {

@@ -298,8 +298,8 @@ impl LeaderMonitor {
 
             tracing::info!(
                 term = suspect.term(),
-                leader = format_args!("{:016x}", suspect.leader()),
-                suspicion = ?suspect.reason,
+                leader_id = format_args!("{:016x}", suspect.leader()),
+                reason = suspect.reason.describe(),
                 rank,
                 "a quorum doesn't hear the leader: standing for election"
             );

@@ -99,13 +99,14 @@ impl LeaderHistory {
         let missing_ms = missing_since_ms.map_or(0, |since_ms| now_ms.saturating_sub(since_ms));
         let gap_ms = silent_ms.unwrap_or(0).max(missing_ms);
         let from = before.as_ref().map_or("", |(_, peer)| peer.label.as_str());
-        let name = cause.as_str();
+        // `explain` logs a cause that isn't known yet.
+        let known_cause = (cause != LeaderChangeCause::Unknown).then(|| cause.as_str());
         tracing::info!(
             term,
             from,
             to = leader.label,
             gap_ms,
-            cause = name,
+            cause = known_cause,
             "the leader has changed"
         );
         let leader = leader.label.clone();
