@@ -68,12 +68,17 @@ pub(super) struct GlobalArgs {
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
     /// Start a server; without options, a ready-to-use single-node cluster.
+    ///
+    /// You can also set each option with an environment variable (`--node-id`: `QUEUE_NODE_ID`) or in the file that
+    /// `--config` names (`node_id`); `config/example.toml` describes all settings.
     Serve(Box<serve::ServeArgs>),
     /// Set up this server: write its settings and the cluster's key, and start it.
     Setup(setup::SetupArgs),
     /// Start a test cluster on this machine, and kill or restart its servers with a key.
     Dev(dev::DevArgs),
     /// Run a command as a job and exit with its status.
+    ///
+    /// Uses the server at `--addr`; if none responds, starts a temporary one.
     Run(run::RunArgs),
     /// Add a job, a file of jobs, or a batch.
     Add(add::AddArgs),
@@ -136,6 +141,8 @@ pub(super) enum Command {
     /// Erase finished jobs and their data.
     Discard(discard::DiscardArgs),
     /// Show finished jobs, the latest first.
+    ///
+    /// Older jobs come from the archive of the server that responds, which may not have all of them.
     History(history::HistoryArgs),
     /// Show problems and how to fix them, the state of the cluster, and job counts.
     Status(status::StatusArgs),
@@ -165,25 +172,37 @@ pub(super) enum Command {
     /// Create a key that encrypts the gossip, or the connections between servers.
     Keygen(keygen::KeygenArgs),
     /// Print the certificate of the cluster's CA.
+    ///
+    /// While the cluster key is being replaced, this prints a certificate for each key.
     Ca(ca::CaArgs),
     /// Create, list and revoke access tokens.
     Token(token::TokenArgs),
     /// Close the cluster: every call then requires encryption and an access token.
     Close(close::CloseArgs),
     /// Open a closed cluster again to calls without an access token.
+    ///
+    /// The servers' settings then decide which calls need a token, as before `queue close`.
     Open(close::OpenArgs),
     /// Show who changed the cluster, and which calls were refused.
     Audit(audit::AuditArgs),
     /// Reload a server's configuration, access tokens and gossip keys.
     ///
     /// Run this on the server's own machine; no request fails meanwhile. If a file has an error, nothing changes.
-    /// Settings that only a restart can change are listed.
+    /// Settings that only a restart can change are listed. This reloads every server in `--addr`, and fails if any of
+    /// them doesn't reload.
     Reload(reload::ReloadArgs),
     /// Remove the data of discarded jobs from the servers' files.
     Compact(compact::CompactArgs),
     /// Back up all jobs, queues and schedules to a file.
+    ///
+    /// Run this on a server's own machine. The backup contains every write that was acknowledged before. An
+    /// existing FILE is replaced only after the new backup is complete, checked and on disk. `queue restore`
+    /// creates a cluster from it. The cluster key isn't in the backup: keep a copy of it, too.
     Backup(backup::BackupArgs),
     /// Create a new cluster from a backup.
+    ///
+    /// Use the same options, variables and configuration file as for `queue serve`. Stop the old cluster first.
+    /// Changes after the backup are lost. Workers that claimed a job before the backup can still complete it.
     Restore(Box<restore::RestoreArgs>),
     /// Benchmark a cluster's throughput and latency.
     Bench(bench::BenchArgs),
@@ -257,6 +276,13 @@ mod tests {
                 verb.get_arguments().find(|argument| argument.get_long() == Some("output"));
             assert!(formats.is_some(), "{}", verb.get_name());
         }
+    }
+
+    #[test]
+    fn the_help_of_backup_says_that_the_key_is_not_included() {
+        let help = Cli::try_parse_from(["queue", "backup", "--help"]).unwrap_err().to_string();
+        let words: Vec<_> = help.split_whitespace().collect();
+        assert!(words.join(" ").contains("The cluster key isn't in the backup"), "{help}");
     }
 
     #[test]

@@ -23,8 +23,6 @@ Example:
   queue ca --cluster-key-file /etc/quorate/cluster.key >ca.pem";
 
 /// Print the certificate of the cluster's CA (PEM), with which other programs verify the servers.
-///
-/// While the cluster key is being replaced, this prints a certificate for each key.
 #[derive(Debug, Args)]
 #[command(after_help = NOTES)]
 pub(crate) struct CaArgs {

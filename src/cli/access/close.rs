@@ -26,8 +26,6 @@ pub(crate) struct CloseArgs {
 }
 
 /// Open a closed cluster again to calls without an access token.
-///
-/// The servers' settings then decide which calls need a token, as before `queue close`.
 #[derive(Debug, Args)]
 pub(crate) struct OpenArgs {}
 

@@ -49,10 +49,6 @@ Examples:
   queue backup --data-dir data last.backup   rescue the data of a server that doesn't start";
 
 /// Back up all jobs, queues and schedules to a file.
-///
-/// Run this on a server's own machine. The backup contains every write that was acknowledged before. An
-/// existing FILE is replaced only after the new backup is complete, checked and on disk. `queue restore`
-/// creates a cluster from it. The cluster key isn't in the backup: keep a copy of it, too.
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct BackupArgs {

@@ -15,8 +15,6 @@ use crate::{
 };
 
 /// Make the servers read their files again.
-///
-/// Reloads every server in `--addr`, and fails if any of them doesn't reload.
 #[derive(Debug, Args)]
 pub(crate) struct ReloadArgs {}
 

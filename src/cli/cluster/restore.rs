@@ -57,9 +57,6 @@ Examples:
   ssh vault cat monday.backup.gz | queue restore -        read it from a pipe";
 
 /// Create a new cluster from a backup.
-///
-/// Use the same options, variables and configuration file as for `queue serve`. Stop the old cluster first.
-/// Changes after the backup are lost. Workers that claimed a job before the backup can still complete it.
 #[derive(Debug, Args)]
 #[command(after_help = NOTES)]
 pub(crate) struct RestoreArgs {

@@ -40,9 +40,6 @@ Examples:
 const EXIT_MARGIN: Duration = Duration::from_secs(15);
 
 /// Start a server (a node of the cluster). Without options, a single one on 127.0.0.1:8770, ready to use.
-///
-/// You can also set each option with an environment variable (`--node-id`: `QUEUE_NODE_ID`) or in the file that
-/// `--config` names (`node_id`); `config/example.toml` describes all settings.
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct ServeArgs {

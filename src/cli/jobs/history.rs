@@ -20,8 +20,6 @@ use crate::{
 };
 
 /// Show finished jobs, the latest first.
-///
-/// Older jobs come from the archive of the server that responds, which may not have all of them.
 #[derive(Debug, Args)]
 pub(crate) struct HistoryArgs {
     /// Select jobs that ended in this state; comma-separated or repeated.

@@ -72,8 +72,6 @@ A script can use `queue step` and the other commands of workflows. Its waits blo
 releasing the job.";
 
 /// Run a command as a job and exit with its status.
-///
-/// Uses the server at `--addr`; if none responds, starts a temporary one.
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct RunArgs {
