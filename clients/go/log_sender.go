@@ -16,6 +16,8 @@ const (
 	logRequestTimeout  = 3 * time.Second
 	// outputInterval is how long a running job's text waits for more.
 	outputInterval = 250 * time.Millisecond
+	// runningPieceBytesMax limits a running job to 256 KiB per second, so that it can't use up a server's bandwidth.
+	runningPieceBytesMax = 64 << 10
 	// These are the first and the longest pause before a piece is resent.
 	resendBackoffMin, resendBackoffMax = 100 * time.Millisecond, 4 * time.Second
 	// An ended attempt's log is resent until the servers have dropped it for droppedKeptFor, or for unsentKeptFor if none responds.
@@ -33,8 +35,6 @@ type logPiece struct {
 	IsLast bool   `json:"last"`
 
 	output *output
-	// isAll means that the output had no further text.
-	isAll bool
 }
 
 // A logReceipt is the response to a piece. It has a Status, or the Code of a rejection, or neither if no server responded.
@@ -181,7 +181,7 @@ func (s *logSender) duePieces() (pieces []logPiece, wakeAt time.Time) {
 			if wakeAt.IsZero() || o.dueAt.Before(wakeAt) {
 				wakeAt = o.dueAt
 			}
-		case min(len(o.unsent), pieceBytesMax) <= freeBytes:
+		case o.pieceBytes() <= freeBytes:
 			piece := o.nextPiece()
 			pieces = append(pieces, piece)
 			freeBytes -= len(piece.Text)
@@ -269,7 +269,7 @@ func (s *logSender) advance(stored logPiece) {
 	switch {
 	case stored.IsLast:
 		s.forget(o)
-	case o.isClosed || !stored.isAll:
+	case o.isClosed:
 		s.schedule(o, 0)
 	case len(o.unsent) > 0:
 		s.schedule(o, outputInterval)

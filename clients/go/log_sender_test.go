@@ -232,3 +232,15 @@ func TestExitingWorkersWaitThreeSecondsForLogs(t *testing.T) {
 		server.expectWarnings("jobs=1", 1)
 	})
 }
+
+func TestRunningJobsSend256KiBPerSecond(t *testing.T) {
+	withLogServer(t, storedReceipt, func(server *logServer) {
+		text := strings.Repeat("x", 1<<20)
+		o := server.startJob("job", text)
+		time.Sleep(time.Second)
+		server.expectLog("job", text[:256<<10], false)
+
+		server.sender.end(o)
+		server.expectLog("job", text, true)
+	})
+}

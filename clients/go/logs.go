@@ -68,18 +68,23 @@ func (o *output) discardUntil(offset int) {
 	}
 }
 
+// pieceBytes returns the greatest size of the next piece.
+func (o *output) pieceBytes() int {
+	if o.isClosed {
+		return min(len(o.unsent), pieceBytesMax)
+	}
+	return min(len(o.unsent), runningPieceBytesMax)
+}
+
 // nextPiece returns the oldest unsent text.
 func (o *output) nextPiece() logPiece {
-	size := min(len(o.unsent), pieceBytesMax)
+	size := o.pieceBytes()
 	for size < len(o.unsent) && !utf8.RuneStart(o.unsent[size]) {
 		size--
 	}
 
-	isAll := size == len(o.unsent)
-	return logPiece{
-		JobID: o.jobID, Token: o.token, Offset: o.offset, Text: string(o.unsent[:size]), IsLast: isAll && o.isClosed,
-		output: o, isAll: isAll,
-	}
+	isLast := o.isClosed && size == len(o.unsent)
+	return logPiece{JobID: o.jobID, Token: o.token, Offset: o.offset, Text: string(o.unsent[:size]), IsLast: isLast, output: o}
 }
 
 // A tee passes records to two handlers.
