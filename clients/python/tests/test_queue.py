@@ -145,6 +145,15 @@ def test_a_plain_loop_completes_what_it_leaves(client):
     assert third.state in ("pending", "claimed")
 
 
+def test_a_job_backs_off_after_a_loop_has_left_it_twice(client):
+    added = client.add("a", queue="left", backoff={"initial": 3600, "max": 3600})
+    for _ in range(2):
+        jobs = client.jobs("left")
+        next(jobs)
+        jobs.close()
+    until(lambda: client.get(added.id).state == "scheduled")
+
+
 def test_asyncio_shares_requests(server):
     async def run():
         async with quorate.AsyncClient(server.address) as client:

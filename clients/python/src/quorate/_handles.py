@@ -687,12 +687,12 @@ class AsyncClaimed:
             self._on_lose()
 
     def _leave(self, why: str = "the program left the job before it had ended") -> None:
-        """Requeue the job without waiting, as a failed attempt."""
+        """Requeue the job without waiting, as a lost attempt, so that it backs off if this happens again."""
         if not self._has_function:
             self._mark_done()
         if not self.is_settled and self.lost is None:
             self.is_settled = True
-            self._leases.requeue(self.token, {"error": why})
+            self._leases.requeue(self.token, {"error": why, "interrupted": True})
 
     def _release_later(self, reason: str) -> None:
         """Have the heartbeat process release a worker's job. If it has begun and must run only once, it fails instead."""
