@@ -117,11 +117,11 @@ func (c *cluster) respond(verb string, body call) object {
 		}
 		return object{"items": []object{{
 			"work_id": "test", "queue": "default", "work_type": "test", "payload": c.payload, "priority": 50,
-			"attempt": 1, "max_attempts": 3, "token": c.runs, "lease_ms": day, "lease_expires_in_ms": day,
+			"attempt": 1, "max_attempts": maxAttempts, "token": c.runs, "lease_ms": day, "lease_expires_in_ms": day,
 		}}}
 	case "saved":
 		return object{
-			"steps": c.steps, "errors": c.errors, "waits": c.waits, "step_attempts": 3,
+			"steps": c.steps, "errors": c.errors, "waits": c.waits, "step_attempts": maxAttempts,
 			"checkpoint": c.checkpoint, "number": c.checkpointNumber, "restarts": c.restarts,
 		}
 	case "save":

@@ -12,6 +12,9 @@ import (
 	"quorate.invalid/quorate"
 )
 
+// maxAttempts is the servers' default for jobs and steps.
+const maxAttempts = 25
+
 // Option prepares the job of [Run].
 type Option func(*cluster) error
 
@@ -40,7 +43,7 @@ func Child[A, R any](task quorate.Task[A, R], run func(args A) (R, error)) Optio
 // Job returns the first attempt of a job with the id "test", for calling a handler without steps directly.
 func Job[A any](args A) *quorate.Job[A] {
 	payload, _ := json.Marshal(args)
-	return &quorate.Job[A]{JobInfo: &quorate.JobInfo{ID: "test", Queue: "default", Attempt: 1, MaxAttempts: 3, Payload: payload}, Args: args}
+	return &quorate.Job[A]{JobInfo: &quorate.JobInfo{ID: "test", Queue: "default", Attempt: 1, MaxAttempts: maxAttempts, Payload: payload}, Args: args}
 }
 
 // Run runs one attempt of a job with a real worker, but without a server, and returns the handler's result or error.

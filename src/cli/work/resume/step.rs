@@ -66,7 +66,7 @@ pub(crate) struct StepArgs {
     /// Name of the step, unique in the job.
     #[arg(value_name = "NAME", value_parser = StepName::parse)]
     name: StepName,
-    /// Try the command this often, 1 to 1000 [default: the job's limit, or 3 if it has none].
+    /// Try the command this often, 1 to 1000 [default: the job's limit, or 25 if it has none].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=i64::from(MAX_ATTEMPTS_MAX)))]
     max_attempts: Option<u32>,
     /// Send the command's stdout to stderr instead of saving it.
