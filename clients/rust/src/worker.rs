@@ -12,7 +12,6 @@ use std::{
 };
 
 use serde::{Serialize, de::DeserializeOwned};
-use serde_json::value::to_raw_value;
 use tokio::{
     runtime::Handle,
     signal,
@@ -28,7 +27,7 @@ use crate::{
     wire::queue::{QueueName, StepName},
     wire::{
         AccessToken, AddRequest, ClaimRequest, Code, CompleteRequest, Done, FailRequest,
-        GrantedWork, ReleaseRequest, Work,
+        GrantedWork, ReleaseRequest, Work, to_json,
     },
 };
 
@@ -348,7 +347,7 @@ impl Claimed {
     /// # Errors
     /// If the value can't be written as JSON.
     pub fn progress(&self, progress: &impl Serialize) -> Result<(), serde_json::Error> {
-        self.claimed.lease.progress(to_raw_value(progress)?);
+        self.claimed.lease.progress(to_json(progress)?);
         Ok(())
     }
 
