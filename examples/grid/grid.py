@@ -9,6 +9,7 @@ import os
 import subprocess
 import sys
 from pathlib import Path
+from uuid import uuid4
 
 import quorate
 
@@ -62,7 +63,7 @@ if __name__ == "__main__":
             case ["signup", user]:
                 signup(client, user)
             case ["submit", user, cores, file]:
-                name = f"{user}-{Path(file).stem}"
+                name = f"{user}-{Path(file).stem}-{uuid4().hex}"  # With a used id, the user would pay for no job.
                 paid = submit(client, user, name, Path(file).read_text(), int(cores))
                 print(client.wait(name).result if paid else "not enough credits")
             case ["offer", cores]:
