@@ -298,7 +298,7 @@ fn report(workload: Workload, plan: &Plan, outcome: &RunResults) -> CommandOutpu
         "requests_per_entry": results.requests_per_entry(),
     });
     let mut pairs = vec![(
-        "jobs a second",
+        "jobs per second",
         format!("{:.0} ({jobs} in {:.1} s)", results.per_second(), elapsed.as_secs_f64()),
     )];
     pairs.extend(latencies.map(|(name, some)| (title(name), for_people(some))));
@@ -308,7 +308,7 @@ fn report(workload: Workload, plan: &Plan, outcome: &RunResults) -> CommandOutpu
         "all servers together".to_owned()
     };
     pairs.extend([
-        ("processor", format!("{:.0} µs per job, {measured}", results.cpu_per_job())),
+        ("CPU", format!("{:.0} µs per job, {measured}", results.cpu_per_job())),
         (
             "log",
             format!(

@@ -35,8 +35,8 @@ fn outdated(version: &LogUpgradeStatus) -> Option<Problem> {
     let text = format!(
         "The log has version {in_force}, so this server refuses all writes. The switch to version {required} waits for {waits_for}."
     );
-    let remedy = "Upgrade all servers that are running, and remove `hold_upgrade` from their settings. After the switch, earlier \
-                  releases can't read the data, so create a backup first.";
+    let remedy = "Upgrade all servers that are running, and remove `hold_upgrade` from their settings. The switch can't be \
+                  undone, so create a backup first.";
     let headline = "Writes are refused until the log is upgraded";
     Some(Problem::new(
         ProblemCode::LogOutdated,

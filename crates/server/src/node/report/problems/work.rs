@@ -95,7 +95,10 @@ fn dead_letters(observations: &Observations) -> Vec<Problem> {
                 short(name.as_str()),
                 verb(queue.failed, "has", "have")
             ),
-            format!("{jobs} of queue {name} failed and won't run again until you retry them."),
+            format!(
+                "{jobs} of queue {name} failed and won't run again until you retry {}.",
+                verb(queue.failed, "it", "them")
+            ),
             format!(
                 "{} shows their errors, {} runs them again, and {} deletes them.",
                 RemedyCommand::on("errors", name),
@@ -302,7 +305,7 @@ mod tests {
         let two = with(vec![failed("a", 1), failed("b", 0), failed("c", 200)]);
         let expected = [
             "200 jobs of queue c failed and won't run again until you retry them.",
-            "1 job of queue a failed and won't run again until you retry them.",
+            "1 job of queue a failed and won't run again until you retry it.",
         ];
         assert_eq!(texts(&two), expected);
         let remedy = &problems(&two)[0].remedy;
