@@ -295,7 +295,7 @@ def released_manifest_to_manifest() -> None:
     for n in (3, 4):
         it.run(block("queue add-voter").replace("-3", f"-{n}"))
     it.await_voters(5)
-    it.run(block("--take-ownership").replace("0.7.0", current_version()[0]))
+    it.run(block("--take-ownership"))
     it.await_voters(3)
     load.step("added two voters by hand; an adoption with three replicas removed them")
     load.finish()
@@ -306,7 +306,7 @@ def released_manifest_to_chart() -> None:
     it, load = install_release("adopt")
     old, held = ("0.7.0", 9), (current_version()[0], 9)
     for step, commands, version in [
-        ("adopted", block("--take-ownership"), old),
+        ("adopted", block("--take-ownership").replace(current_version()[0], old[0]), old),
         ("upgraded with a hold", block("holdUpgrade=true"), held),
         ("rolled back", block("helm rollback"), old),
         ("upgraded again", block("holdUpgrade=true"), held),
