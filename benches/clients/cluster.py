@@ -115,7 +115,7 @@ class Cluster(LocalCluster):
         if self.key:
             self.token = self.new_token("bench", "admin")
 
-        # Clients up to 0.5 use their first address, and a request costs more through a follower.
+        # A program that uses only the first address would pay more through a follower.
         leader = wait_until(self.leader, "no leader")
         addresses = self.address.split(",")
         leader_address = addresses.pop(VOTERS.index(leader))

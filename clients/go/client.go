@@ -159,7 +159,7 @@ func (c *Client) get(ctx context.Context, id string, wait time.Duration) (*jobDe
 		return nil, err
 	}
 	if status.ResultOmitted != "" {
-		status.Result = nil // An older worker may have stored a substitute.
+		status.Result = nil // The stored value may be a substitute.
 	}
 	return &status, nil
 }

@@ -1,8 +1,7 @@
 //! Keeps clusters apart that have the same name and keys, such as a restored copy and its original.
 //!
 //! A member that belongs to a cluster puts a *mark*, made from the cluster's id, on its datagrams, and drops datagrams with
-//! another mark. Datagrams without a mark are for everybody: they come from workers, from servers that have no cluster yet, and
-//! from earlier releases.
+//! another mark. Datagrams without a mark are for everybody: they come from workers, and from servers that have no cluster yet.
 
 use std::num::NonZeroU64;
 

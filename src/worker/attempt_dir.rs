@@ -69,7 +69,7 @@ impl AttemptDir {
     pub const KEEP_JOB_VARIABLE: &str = "QUORATE_KEEP_JOB";
     /// The variable with the number of steps that a process is inside of.
     pub const IN_STEP_VARIABLE: &str = "QUORATE_IN_STEP";
-    /// The variable that is set if the worker applies the rules of workflows. Workers of 0.7 did that only on request.
+    /// The variable that is set if the worker applies the rules of workflows.
     pub const WORKFLOW_VARIABLE: &str = "QUORATE_WORKFLOW";
 
     /// Chooses the directory for a new attempt. Dropping the result removes it.

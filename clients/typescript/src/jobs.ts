@@ -220,7 +220,7 @@ export function jobOf(raw: RawJob): Job {
   const { work_id: id, work_type: type, dead_letter_of: source, waiting_for: waitingFor, result_omitted: omitted, ...rest } = raw;
   if (typeof omitted === "string") {
     rest["resultOmitted"] = omitted;
-    // An older worker may have stored a substitute.
+    // The stored value may be a substitute.
     delete rest["result"];
   }
   if (typeof source === "string") rest["deadLetterOf"] = source;

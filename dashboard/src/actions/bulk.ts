@@ -112,7 +112,7 @@ async function countJobs(request: BulkRequest): Promise<Counted> {
 }
 
 async function countFor(verb: Verb, { where, hasArchived, size = Infinity }: Target): Promise<Counted> {
-  // The server's default depends on the states. Servers of 0.7 don't know the field.
+  // The server's default depends on the states. During an upgrade, a server may not know the field.
   const namesArchive = verb === "discard" && (hasArchived || !isUpgrading.value);
   const counted = await countJobs({ do: verb, where: namesArchive ? { ...where, archived: hasArchived } : where });
   if (counted.count > size)

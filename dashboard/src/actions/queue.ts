@@ -36,7 +36,7 @@ const PERIOD_MS = 1_000;
 const isRate = (limit: Limit) => limit === "rate" || limit === "share_rate";
 const periodOf = (queue: Queue, rate: "rate" | "share_rate") => exactDuration(queue[`${rate}_period_ms`] ?? PERIOD_MS);
 
-/** During an upgrade, a server of 0.7 shows only `rate_per_second`. */
+/** During an upgrade, a server may show only `rate_per_second`. */
 export const limitOf = (queue: Queue, limit: Limit) => (limit === "rate" ? (queue.rate ?? queue.rate_per_second) : queue[limit]);
 
 /** `1,000`, `100 per 1m` or `no limit`. */

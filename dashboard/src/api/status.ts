@@ -12,7 +12,7 @@ export const statusAt = signal(0);
 export const failedCount = computed(() => status.value?.work.by_status.failed ?? 0);
 /** The server's report that the cluster has no leader, so that no job can be added, claimed or changed. */
 export const outage = computed(() => status.value?.troubles?.find(({ code }) => code === "no_leader"));
-/** During an upgrade from 0.7, the server neither checks versions nor skips completed workflows. */
+/** Before log version 10, the server neither checks versions nor skips completed workflows. */
 export const isUpgrading = computed(() => (status.value?.log_version?.in_force ?? Infinity) < 10);
 const scopes = computed(() => status.value?.scopes?.join() ?? "");
 

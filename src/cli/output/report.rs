@@ -338,7 +338,7 @@ fn is_plain(sign: char) -> bool {
     !sign.is_control() || matches!(sign, '\n' | '\t')
 }
 
-/// Returns the line of an error that says what happened: usually the first. Stored jobs can have errors that old releases wrote.
+/// Returns the line of an error that says what happened: usually the first. Stored errors have several formats.
 /// Those begin with the command's status, or with Python's traceback, whose last line counts.
 pub(crate) fn main_line(error: &str) -> String {
     let of_command = error.strip_prefix("the command ended with exit status: ");

@@ -124,7 +124,7 @@ impl SetQueueArgs {
             ..SetQueueRequest::default()
         };
 
-        // Older servers only know `rate_per_second`, which also resets the period.
+        // `rate_per_second` also works before log version 10, and resets the period.
         match patch(self.rate) {
             Patch::Keep => {}
             Patch::Clear => change.rate_per_second = Patch::Clear,

@@ -26,7 +26,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The source of the keys.
 #[derive(Debug)]
 pub(super) enum KeySource {
-    /// The keys in `gossip_key_file`. Workers of earlier releases have that file.
+    /// The keys in `gossip_key_file`. Workers may have that file, too.
     File(Keyring),
     /// The cluster keys, at least one.
     Cluster(Vec<ClusterKey>),

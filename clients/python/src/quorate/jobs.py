@@ -292,7 +292,7 @@ class Job:
         )
         known = {name: raw[name] for name in same if raw.get(name) is not None}
         if "result_omitted" in known:
-            known.pop("result", None)  # An older worker may have stored a substitute.
+            known.pop("result", None)  # The stored value may be a substitute.
         return cls(id=raw["work_id"], type=raw.get("work_type", ""), raw=raw, **known)
 
 

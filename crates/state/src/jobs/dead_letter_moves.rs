@@ -27,7 +27,7 @@ pub fn dead_letter_of(edits: &[Edit]) -> Option<&QueueName> {
 }
 
 impl Job {
-    /// The job as the archive stores it. A dead letter of version 6 has no source there, so that release 0.4 can read it.
+    /// The job as the archive stores it. A dead letter of version 6 has no source there, so that builds of that version can read it.
     pub fn archived_view(&self) -> JobView {
         JobView { dead_letter_of: self.marks().dead_letter_of.clone(), ..self.view() }
     }

@@ -93,7 +93,7 @@ impl State {
 
     /// Marks the latest event of a job that is about to move to a dead-letter queue.
     pub(super) fn report_dead_letter(&mut self, number: JobNumber) {
-        // Servers of earlier releases don't count it, and all servers must report the same usage.
+        // Builds without version 10 don't count it, and all servers must report the same usage.
         if self.version < Version::TENTH {
             return;
         }

@@ -114,7 +114,7 @@ macro_rules! name {
     };
 }
 
-/// Whether releases up to 0.4 can read this group or share: 1 to 128 characters of `A-Z a-z 0-9 . _ : -`.
+/// Whether every log version allows this group or share: 1 to 128 characters of `A-Z a-z 0-9 . _ : -`.
 pub fn is_simple_key(key: &str) -> bool {
     JobId::check(key).is_ok()
 }

@@ -19,7 +19,7 @@ pub fn omission_reason(result: &[u8]) -> Option<&str> {
     str::from_utf8(reason).ok()
 }
 
-/// Whether a job's progress says that this attempt stored another value than it returned, as workers up to release 0.7 did.
+/// Whether a job's progress says that this attempt stored another value than it returned.
 pub fn notes_changed_result(progress: &[u8], attempt: u32) -> bool {
     let key = br#""quorate.result""#;
     let Some(key_start) = memmem::find(progress, key) else { return false };

@@ -53,7 +53,7 @@ fn a_copy_meets_neither_the_servers_nor_the_workers_of_its_original() {
     }
 }
 
-// Members without a mark send the bytes of earlier releases, and have the same replay window.
+// Members without a mark send the unmarked format, and have the same replay window.
 #[test]
 fn members_that_get_their_mark_one_by_one_lose_nobody() {
     let mut world = SimulatedCluster::build(4, TimingProfile::Lan, 1);

@@ -34,7 +34,7 @@ spec:
   selector:
     matchLabels: {app: {{ $name }}}
 ---
-{{- /* The name, serviceName, podManagementPolicy, selector and volumeClaimTemplates are immutable: they must stay those of 0.5. */}}
+{{- /* The name, serviceName, podManagementPolicy, selector and volumeClaimTemplates are immutable, so changing them would break upgrades. */}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:

@@ -53,7 +53,7 @@ impl Settings<'_> {
         if self.are_unencrypted() { "gossip_key_file" } else { "cluster_key_file" }
     }
 
-    /// Whether the settings here are those of an older release, which didn't encrypt the traffic. They go on as they are,
+    /// Whether the settings here have a gossip key but no cluster key, so the traffic isn't encrypted. They go on as they are,
     /// because the other servers have the same.
     pub(super) fn are_unencrypted(&self) -> bool {
         self.old.contains_key("gossip_key_file") && !self.old.contains_key("cluster_key_file")

@@ -115,7 +115,7 @@ impl<'a> CurrentJob<'a> {
         };
         // If this fails too, the lease runs out.
         drop(self.retrying(|| self.client.fail(&request)).await);
-        // A worker of 0.7 stops the script.
+        // A worker that doesn't apply the rules of workflows still stops the script.
         if self.local.dir.as_ref().is_some_and(|dir| dir.announce(Marker::Ended)) {
             sleep(STOP_TIMEOUT).await;
         }

@@ -91,7 +91,7 @@ pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
     Ok(Reply::ok(&body).at(rev).seen(Freshness::Linearizable))
 }
 
-/// The waits, without the signals of release 0.7 that count as unread messages.
+/// The waits, without the stored signals, which count as unread messages.
 fn reached_waits(saved: &SavedView) -> impl Iterator<Item = WaitView<'_>> {
     let unread: BTreeSet<_> = saved.unread_signals().map(|signal| &signal.name).collect();
     saved.waits().filter(move |wait| !unread.contains(wait.name))

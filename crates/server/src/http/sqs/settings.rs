@@ -92,7 +92,7 @@ impl QueueAttributes for QueueView {
 
     fn text(&self, name: &str) -> &str {
         let set = self.notes.iter().find(|(key, _)| key.strip_prefix(ATTRIBUTE) == Some(name));
-        // Releases up to 0.7 stored these.
+        // A queue from log version 9 or lower may have these.
         let set = set.filter(|_| !UNSUPPORTED.contains(&name));
         let default = || SETTABLE.iter().find(|entry| entry.0 == name).map_or("", |entry| entry.2);
         set.map_or_else(default, |note| note.1)

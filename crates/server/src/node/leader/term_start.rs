@@ -134,7 +134,7 @@ impl TermStart {
     /// backups and changes of the voters work meanwhile.
     async fn wait_until_servable(&self, term: u64) -> Option<Version> {
         while !self.upgrade.has_reached(Version::OLDEST_SERVED) {
-            // Without asking, the switch could stop a follower that runs an earlier release.
+            // Without asking, the switch could stop a follower whose build doesn't support it.
             self.upgrade.report_readiness().await;
             if let Some(next) = self.next_version().await {
                 tracing::info!(to = next, "the log has an old version: switching");

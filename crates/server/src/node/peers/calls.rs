@@ -36,7 +36,7 @@ const CALL_BYTES_MAX: usize = raft::ENTRY_BYTES_MAX;
 pub(crate) enum Request {
     /// Executes commands.
     Submit(Vec<CommandBatch>),
-    /// [`Request::ClaimOfCaller`] without a caller, a capacity or a rank. Only release 0.7 sends it.
+    /// [`Request::ClaimOfCaller`] without a caller, a capacity or a rank. Only builds without log version 10 send it.
     Claim(ForwardedClaim),
     /// From the leader: the outcome of a claim that waited.
     ClaimResult(ClaimResult),
@@ -81,7 +81,7 @@ pub(crate) enum Request {
     RetiredHealth,
     /// The sender's readiness for a later version of the log. The receiver responds with its own.
     Readiness(UpgradeReadiness),
-    /// [`Request::ClaimOfCaller`] without a caller. Only release 0.7 sends it.
+    /// [`Request::ClaimOfCaller`] without a caller. Only builds without log version 10 send it.
     ClaimWithCapacity(ForwardedClaimWithCapacity),
     /// Requests the workers that currently ask for jobs.
     Pollers,

@@ -64,7 +64,7 @@ fn unhandled(grant: &Grant, step: &str) -> Command {
     Command::MarkAttempt(held(grant), AttemptMark::Forget(vec![name(step)]))
 }
 
-/// Without topics, it is a sleep, or the wait of a worker of release 0.7.
+/// Without topics, it is a sleep, or a wait for a signal.
 fn receive(grant: &Grant, wait: &str, topics: &[&str], timeout_ms: u64) -> WorkflowWait {
     let (lease, name, topics) = (held(grant), name(wait), topics.iter().map(|topic| name(topic)));
     let wait = Wait { lease, name, timeout_ms, is_sleep: false, keeps_lease: false };

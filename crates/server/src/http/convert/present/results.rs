@@ -6,7 +6,7 @@ use state::{JobView, notes_changed_result, omission_reason, omitted_result};
 
 use super::json;
 
-/// Workers up to release 0.7 stored a substitute for such results, which readers must not take for the result.
+/// Stored data may have a substitute for such a result, which readers must not take for the result.
 const CHANGED: &str = "it wasn't JSON, so its worker stored a changed value";
 const TRUNCATED: &str = "it was too large, so its worker stored only a part";
 

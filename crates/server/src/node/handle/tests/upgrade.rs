@@ -39,7 +39,7 @@ async fn a_new_cluster_serves_although_its_upgrade_is_held() {
     cluster.end().await;
 }
 
-// A server of release 0.7 may forward a claim to this leader, and can't read the grants of version 10.
+// A server that knows only version 9 may forward a claim to this leader, and can't read the grants of version 10.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_grant_keeps_the_bytes_of_version_9_until_the_switch() {
     let is_held = Arc::new(AtomicBool::new(true));
@@ -144,7 +144,7 @@ async fn a_delay_ends_while_all_are_stopped_and_no_lease_does() {
     cluster.end().await;
 }
 
-/// One voter with the data of release 0.1, which has found that it can't switch yet. The other nodes are empty.
+/// One voter with data of log version 1, which has found that it can't switch yet. The other nodes are empty.
 async fn outdated(nodes: usize, is_held: &Arc<AtomicBool>) -> Cluster {
     let mut cluster =
         Cluster::with(nodes, |options| options.hold_upgrade = Arc::clone(is_held)).await;
@@ -167,7 +167,7 @@ async fn outdated(nodes: usize, is_held: &Arc<AtomicBool>) -> Cluster {
     cluster
 }
 
-/// Writes [`lease_and_delay`] to the log, as an old release would.
+/// Writes [`lease_and_delay`] to the log, as a server of that version would.
 async fn append_lease_and_delay(leader: &Handle) {
     let replica = &leader.shared().replica;
     let clock = replica.read_machine(|machine| machine.state().clock());

@@ -26,7 +26,7 @@ const FILE_BYTES_MAX: u64 = 1 << 30;
 const FILES_OF_A_SIZE: usize = 16;
 /// A file takes at most this part of such a disk, a 32nd, because it is only freed as a whole.
 const DISK_PART: u64 = 32;
-/// Release 0.3 left an empty file with this name when it found a damaged payload.
+/// In a directory of log version 5, an empty file with this name marks a damaged payload.
 const DAMAGED: &str = "damaged";
 
 /// The folder with the files of payloads, and the reason if they can't be used any more.
