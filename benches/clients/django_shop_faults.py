@@ -1,63 +1,61 @@
 #!/usr/bin/env python3
-"""Runs the shop of `examples/django` through bursts, bad deploys, kills and drains, and judges it only by its own tables.
+"""Runs the shop of `examples/django` through kills, drains, bursts, wrong clocks, poison jobs and deploys.
 
     benches/clients/django_shop_faults.py [--orders 1000] [--seed N] [--without outbox|path-rule]
 
-Every committed order must be charged once, approved, and then shipped, or refunded if the carrier declined. A bad deploy may refund an
-order that it finds before its approval. The cluster is closed and has host names. With `--without`, the shop lacks that feature, and
-the run passes only if the check finds the fault that this causes.
+`django_shop.py` has the rules for its orders. The cluster is closed and has host names. With `--without`, the shop lacks that
+feature, and the run passes only if the check finds the fault that this causes.
 
-Requires `clients/python[dev]`, PostgreSQL, Go, `ip`, and namespaces, because the run has its own network and DNS server.
+Requires `clients/python[dev]`, PostgreSQL, Go, a C compiler, `ip`, and namespaces for its own network and DNS server.
 """
 
 import argparse
 import itertools
 import json
-import os
 import queue
 import random
 import shutil
 import signal
 import socket
+import struct
 import subprocess
 import sys
 import threading
 import time
-from collections import Counter
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack, suppress
+from collections.abc import Callable
 from functools import partial
-from http.client import HTTPException
 from pathlib import Path
-from typing import Any
-from urllib.parse import urlencode
-from urllib.request import ProxyHandler, build_opener
+from typing import override
 
-import psycopg
-from cluster import PORT, ROOT, VOTERS, Cluster, Line, Program, below, built, built_go, wait_until
+from cluster import HERE, PORT, VOTERS, Cluster, Line, Program, built_go, wait_until
+from django_shop import POISONED, Postgres, Shop, current_release, enter_namespaces
 
-sys.path.append(str(ROOT / "clients/python/tests"))
-from postgres import Postgres
-
-EXAMPLE, WEB = ROOT / "examples/django", f"127.0.0.1:{PORT + 50}"
-#: The orders per second while the shop is up.
-RATE = 8
-#: Orders count as stuck after this long without any progress, s. It exceeds a lease.
-STUCK_TIMEOUT = 60
 #: For each feature: the settings without it, and the violation that must follow.
 CONTROLS = {
     "outbox": ('OPTIONS["outbox"] = False', "never charged"),
     # Every request to `/work/proceed` then exempts all calls, so the server allows any path.
     "path-rule": ('OPTIONS["tasks"] = {"store.tasks.fulfil": {"changed": ["*"]}}', "both shipped and refunded"),
 }
-DEPLOY = "deploy a typo, and roll it back"
-#: The orders that were refunded before they reached the carrier, which only a bad deploy does. Their jobs stop after the rollback.
-ABANDONED = 'SELECT "order" FROM store_payment WHERE cents < 0 EXCEPT SELECT "order" FROM store_shipment'
-#: A deploy with a typo outside the steps, whose handler refunds.
-BAD_DEPLOY = {
+BAD_DEPLOY = "deploy a typo, and roll it back"
+#: A typo outside the steps, whose handler refunds.
+TYPO = {
     'job.step("ask", set_state, order_id,': 'job.step("ask", set_state, label["order"],',
-    "except (quorate.StepFailed, quorate.WaitTimedOut):": "except Exception:",
+    "except quorate.StepFailed, quorate.WaitTimedOut:": "except Exception:",
 }
+DECLARED_CHANGE = {"@task(workflow=True)": '@task(workflow=True, changed=["audit"])'}
+ADDED_STEP = {"    label = {": '    job.step("audit", len, items)\n    label = {'}
+#: A task that ends its worker, once other jobs have had time to start beside it.
+POISON_CODE = f"""
+@task
+def poison():
+    import os, time
+    time.sleep(0.3)
+    os._exit({POISONED})
+
+"""
+POISON_TASK = {"def book_pickup(": f"{POISON_CODE}def book_pickup("}
+#: The error of a wrong clock, s. It exceeds the time that an order waits for its approval.
+CLOCK_ERROR = 2 * 86_400
 
 
 class Dns:
@@ -83,150 +81,62 @@ class Dns:
                 self._socket.sendto(header + question + answer, asker)
 
 
-class Shop(ExitStack):
-    """The application's processes, its customers and its approver."""
+class ClusterWithClocks(Cluster):
+    """A closed cluster with host names, in which each voter and the Python processes have their own wall clock."""
 
-    def __init__(self, cluster: Cluster, postgres: Postgres, without: str | None) -> None:
-        super().__init__()
-        self._postgres, self._folder, self._http = postgres, cluster.folder, build_opener(ProxyHandler({}))
-        (self._folder / "checked.py").write_text(f"from store.settings import *\n{CONTROLS[without][0] if without else ''}\n")
-        shutil.copytree(EXAMPLE / "store", self._folder / "store", ignore=shutil.ignore_patterns("__pycache__"))
-        self._environment = os.environ | cluster.variables
-        self._environment |= {"PGHOST": "127.0.0.1", "PGPORT": str(postgres.port), "PGUSER": "tests", "PGSSLMODE": "disable"}
-        self._environment |= {"DJANGO_SETTINGS_MODULE": "checked", "STORE_PARTNERS": f"http://{WEB}", "no_proxy": "*"}
-        self._environment |= {
-            "PYTHONPATH": f"{self._folder}:{ROOT / 'clients/python/src'}",
-            "PYTHONDONTWRITEBYTECODE": "1",
-            "QUEUE_BIN": built("--package", "quorate", variable="QUEUE_BIN"),
-        }
-        manage, labels = [sys.executable, "-m", "django"], self._folder / "labels"
-        subprocess.run(["go", "build", "-o", labels, EXAMPLE / "store/labels.go"], cwd=ROOT / "clients/go", check=True)
-        subprocess.run([*manage, "migrate", "--run-syncdb", "--verbosity", "0"], env=self._environment, check=True)
-        web = ["gunicorn", "--bind", WEB, "--reuse-port", "--threads", "16", "django.core.wsgi:get_wsgi_application()"]
-        self._commands: dict[str, list[Any]] = {
-            "web process": [sys.executable, "-m", *web],
-            "Python worker": [*manage, "quorate_worker", "--concurrency", "8"],
-            "Go worker": [labels],
-        } | ({} if without == "outbox" else {"relay": [*manage, "quorate_relay"]})
-        self.processes = {kind: [self._start(kind) for _ in range(2)] for kind in self._commands}
-        self.callback(lambda: [kill(it) for of_kind in self.processes.values() for it in of_kind])
-        self.has_ended, self.rollbacks, self.acknowledged = threading.Event(), 0, set[int]()
-        self.callback(self.has_ended.set)
+    def __init__(self) -> None:
+        super().__init__(is_closed=True, domain="shop.test")
+        self._library = self.folder / "wall_clock.so"
+        subprocess.run(["cc", "-std=c23", "-O2", "-shared", "-fPIC", "-o", self._library, HERE / "wall_clock.c"], check=True)
 
-    def _start(self, kind: str) -> subprocess.Popen[bytes]:
-        with (self._folder / f"{kind}.log").open("ab") as log:
-            return subprocess.Popen(self._commands[kind], env=self._environment, cwd=self._folder, stdout=log, stderr=log)
+    def clock_variables(self, machine: str) -> dict[str, str]:
+        """Return the environment that gives a process the clock of a machine."""
+        file = self.folder / f"{machine}.clock"
+        if not file.exists():
+            file.write_bytes(bytes(8))
+        return {"LD_PRELOAD": str(self._library), "WALL_CLOCK_OFFSET_FILE": str(file)}
 
-    def replace(self, kind: str, *, drains: bool) -> None:
-        """End the older process of a kind, and start another."""
-        process = self.processes[kind].pop(0)
-        if drains:
-            process.terminate()
-            process.wait(120)
-        kill(process)
-        self.processes[kind].append(self._start(kind))
+    def set_clock(self, machine: str, offset_seconds: int) -> None:
+        """Step a machine's clock at once."""
+        with (self.folder / f"{machine}.clock").open("r+b") as file:
+            file.write(struct.pack("q", offset_seconds))
 
-    def deploy_and_roll_back(self) -> None:
-        """Run the bad deploy for some seconds."""
-        self._deploy(BAD_DEPLOY)
+    @override
+    def command(self, voter: int) -> list[str]:
+        variables = self.clock_variables(f"n{voter}")
+        return ["env", *(f"{name}={value}" for name, value in variables.items()), *super().command(voter)]
+
+
+class Deploys:
+    """Changes the code of the Python workers."""
+
+    def __init__(self, shop: Shop) -> None:
+        self._shop = shop
+        #: The edits of the last good deploy.
+        self._edits = [POISON_TASK]
+        shop.install(current_release(), *self._edits)
+
+    def add_or_remove_step(self) -> None:
+        """Deploy another path, and declare the change as the manual says."""
+        has_step = ADDED_STEP in self._edits
+        self._edits = [POISON_TASK, DECLARED_CHANGE] if has_step else [POISON_TASK, DECLARED_CHANGE, ADDED_STEP]
+        self._deploy(*self._edits)
+
+    def roll_out_typo_and_back(self) -> None:
+        """Run a bad deploy for some seconds."""
+        self._deploy(*self._edits, TYPO)
         time.sleep(3)
-        self._deploy({})
+        self._deploy(*self._edits)
 
-    def _deploy(self, changes: dict[str, str]) -> None:
-        code = (EXAMPLE / "store/tasks.py").read_text()
-        for old, new in changes.items():
-            assert old in code, f"the example lacks {old}"
-            code = code.replace(old, new)
-        (self._folder / "store/tasks.py").write_text(code)
-        for _ in range(2):
-            self.replace("Python worker", drains=True)
-
-    def supervise(self) -> Iterator[str]:
-        """Restart the processes that have exited by themselves, as systemd would, and yield their kinds."""
-        for kind, processes in self.processes.items():
-            for at, process in enumerate(processes):
-                if process.poll() is not None:
-                    processes[at] = self._start(kind)
-                    yield kind
-
-    def query(self, sql: str) -> list[Any]:
-        """Return rows, once the database is up."""
-
-        def ask() -> list[list[Any]] | None:
-            with suppress(psycopg.OperationalError), self._postgres.connect() as database:
-                return [database.execute(sql).fetchall()]
-            return None
-
-        return list(wait_until(ask, "the database is down")[0])
-
-    def count(self, rows: str) -> int:
-        """Return the number of such rows."""
-        return int(self.query(f"SELECT count(*) FROM {rows}")[0][0])
-
-    def _post(self, path: str, **form: object) -> dict[str, Any] | None:
-        """Return the response, with `accepted`, or `None` if the outcome is unknown."""
-        try:
-            with self._http.open(f"http://{WEB}{path}", urlencode(form, doseq=True).encode(), 30) as response:
-                return {"accepted": True, **json.load(response)}
-        except (OSError, HTTPException, ValueError) as error:
-            return {"accepted": False} if getattr(error, "code", 0) == 409 else None
-
-    def order(self, orders: int, rng: random.Random) -> None:
-        """Place orders until enough are acknowledged. A customer repeats a request until it gets a clear response."""
-        while len(self.acknowledged) < orders and not self.has_ended.wait(rng.expovariate(RATE / 2)):
-            items = rng.sample(["piano", "stool", "lamp"], rng.randint(1, 3)) + ["unicorn"] * (rng.random() < 0.05)
-            submit = partial(self._post, "/orders", key=rng.getrandbits(64), item=items)
-            if (response := wait_until(submit, "the shop takes no orders"))["accepted"]:
-                self.acknowledged.add(response["order"])
-            else:
-                self.rollbacks += 1
-
-    def approve(self) -> None:
-        """Approve each order that asks for it, until the request succeeds."""
-        approved = set[int]()
-        while not self.has_ended.wait(0.5):
-            asking = {it for [it] in self.query("SELECT id FROM store_order WHERE state = 'awaiting approval'")}
-            approved |= {it for it in asking - approved if self._post(f"/orders/{it}/approve")}
-
-    def violations(self, *, has_deploys: bool) -> Iterator[tuple[str, int]]:
-        """Yield what is wrong, each with its order."""
-        orders = {order: row for order, *row in self.query("SELECT id, items, state, is_approved FROM store_order")}
-        pickups = dict(self.query('SELECT "order", labels FROM store_shipment'))
-        shipped = {order: labels for order, labels in pickups.items() if labels is not None}
-        payments = dict(self.query('SELECT "order", array_agg(cents) FROM store_payment GROUP BY 1'))
-        abandoned = {order for [order] in self.query(ABANDONED)} if has_deploys else set()
-        yield from (("charged or shipped without an order", order) for order in (shipped | payments).keys() - orders.keys())
-        yield from (("only committed or only acknowledged", order) for order in self.acknowledged ^ orders.keys())
-        for order, (items, state, is_approved) in orders.items():
-            price, booked = 100 * len(items), sorted(payments.get(order, []))
-            if not booked:
-                yield "never charged", order
-            elif booked not in ([price], [-price, price]):
-                yield "charged or refunded twice, or a wrong amount", order
-            elif (order in shipped) == (len(booked) == 2):
-                yield "both shipped and refunded" if order in shipped else "neither shipped nor refunded", order
-            elif order in abandoned and not is_approved:
-                continue
-            elif order in shipped and shipped[order] != [f"{order}/{it}" for it in items]:
-                yield "shipped with wrong labels", order
-            elif order not in shipped and not (order in pickups and order % 5 == 0):
-                yield "refunded although the carrier didn't decline", order
-            elif not is_approved:
-                yield "not approved", order
-            elif state != "closed":
-                yield "never closed", order
+    def _deploy(self, *edits: dict[str, str]) -> None:
+        self._shop.install(current_release(), *edits)
+        self._shop.roll("Python worker")
 
 
-def kill(process: subprocess.Popen[bytes]) -> None:
-    """Kill a process and its descendants, as the loss of their machine would."""
-    for pid in [process.pid, *below(process.pid)] if process.poll() is None else []:
-        with suppress(ProcessLookupError):
-            os.kill(pid, signal.SIGKILL)
-    process.wait()
-
-
-def faults_of(shop: Shop, cluster: Cluster, postgres: Postgres, dns: Dns, rng: random.Random) -> dict[str, Callable[[], None]]:
-    """Return the faults by name. Each one returns once the servers and the database are back."""
+def faults_of(
+    shop: Shop, deploys: Deploys, cluster: ClusterWithClocks, postgres: Postgres, dns: Dns, rng: random.Random
+) -> dict[str, Callable[[], None]]:
+    """Return the faults by name. Each one returns once the servers and the database are back, and the clocks are right."""
 
     def restart_leader(number: int = signal.SIGKILL) -> None:
         cluster.kill(leader := wait_until(cluster.leader, "no leader"), number)
@@ -267,6 +177,24 @@ def faults_of(shop: Shop, cluster: Cluster, postgres: Postgres, dns: Dns, rng: r
         load.process.send_signal(signal.SIGUSR1)
         assert any(json.loads(lines.get(timeout=60).words[0])["ok"] for _ in range(6)), "the burst has added nothing"
 
+    def step_leader_clock(offset_seconds: int) -> None:
+        leader = wait_until(cluster.leader, "no leader")
+        cluster.set_clock(f"n{leader}", offset_seconds)
+        wait_until(
+            lambda: "clock_off" in json.dumps(cluster.call("GET", "/status")["troubles"]), "the wrong clock isn't reported"
+        )
+        time.sleep(2)
+        cluster.set_clock(f"n{leader}", 0)
+
+    def step_application_clock(offset_seconds: int) -> None:
+        cluster.set_clock("application", offset_seconds)
+        shop.manage("shell", "--command", f"import time; assert abs(time.time() - {time.time() + offset_seconds}) < 600")
+        time.sleep(3)
+        cluster.set_clock("application", 0)
+
+    def add_poison_job() -> None:
+        shop.manage("shell", "--command", "from store.tasks import poison; poison.enqueue()")
+
     ways = itertools.product(shop.processes, [False, True])
     return {
         f"{'drain' if drains else 'kill'} a {kind}": partial(shop.replace, kind, drains=drains) for kind, drains in ways
@@ -278,29 +206,26 @@ def faults_of(shop: Shop, cluster: Cluster, postgres: Postgres, dns: Dns, rng: r
         "kill all servers and web processes": kill_cluster,
         "wipe a server": wipe,
         "a burst of another producer": burst,
-        DEPLOY: shop.deploy_and_roll_back,
+        "the leader's clock is two days ahead": partial(step_leader_clock, CLOCK_ERROR),
+        "the leader's clock is two days behind": partial(step_leader_clock, -CLOCK_ERROR),
+        "the application's clock is two days ahead": partial(step_application_clock, CLOCK_ERROR),
+        "the application's clock is two days behind": partial(step_application_clock, -CLOCK_ERROR),
+        "add a poison job": add_poison_job,
+        "deploy an added or removed step": deploys.add_or_remove_step,
+        BAD_DEPLOY: deploys.roll_out_typo_and_back,
     }
 
 
-def run(shop: Shop, faults: dict[str, Callable[[], None]], orders: int, rng: random.Random) -> Counter[str]:
-    """Inject the faults in rounds while orders come in, and wait for the orders' end. Return the number of each fault."""
-    customers = [threading.Thread(target=shop.order, args=(orders, random.Random(rng.random())), daemon=True) for _ in range(2)]
-    for thread in [*customers, threading.Thread(target=shop.approve, daemon=True)]:
-        thread.start()
-    counts = Counter[str]()
-    while any(it.is_alive() for it in customers):
+def run(shop: Shop, faults: dict[str, Callable[[], None]], orders: int, rng: random.Random) -> None:
+    """Inject the faults in rounds while orders come in, and wait for the orders' end."""
+    customers = shop.open(orders, rng)
+    while any(customer.is_alive() for customer in customers):
         for name in rng.sample(list(faults), len(faults)):
             time.sleep(rng.uniform(0.5, 2))
             faults[name]()
-            counts.update([name, *(f"a {it} exited by itself" for it in shop.supervise())])
-    progress, deadline = None, 0.0
-    unfinished = f"store_order WHERE state != 'closed' AND id NOT IN ({ABANDONED})"
-    while (left := shop.count(unfinished)) and (left != progress or time.monotonic() < deadline):
-        if left != progress:
-            progress, deadline = left, time.monotonic() + STUCK_TIMEOUT
-        counts.update(f"a {it} exited by itself" for it in shop.supervise())
-        time.sleep(0.5)
-    return counts
+            shop.events[name] += 1
+            shop.supervise()
+    shop.wait_for_orders()
 
 
 def main() -> bool:
@@ -309,38 +234,34 @@ def main() -> bool:
     parser.add_argument("--orders", type=int, default=1000)
     parser.add_argument("--seed", type=int, default=random.randrange(10**6), help="fixes the order of faults, not their timing")
     parser.add_argument("--without", choices=CONTROLS)
-    asked = parser.parse_args()
-    if "SHOP_IS_ISOLATED" not in os.environ:
-        variables = {name: it for name, it in os.environ.items() if not name.startswith(("PG", "QUEUE_"))}
-        variables |= {"SHOP_IS_ISOLATED": "1", "QUEUE_BIN": built("--package", "quorate", variable="QUEUE_BIN")}
-        as_user = ["--map-current-user", "--keep-caps"] if os.geteuid() else []
-        os.execvpe("unshare", ["unshare", "--net", "--mount", *as_user, sys.executable, *sys.argv], variables)
-    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
-    rng, cluster, begun = random.Random(asked.seed), Cluster(is_closed=True, domain="shop.test"), time.monotonic()
-    print(f"seed {asked.seed}", flush=True)
-    dns, is_expected = Dns(cluster.folder), False
-    with cluster, Postgres(fsync=True) as postgres, Shop(cluster, postgres, asked.without) as shop:
+    options = parser.parse_args()
+
+    enter_namespaces()
+    print(f"seed {options.seed}", flush=True)
+    rng = random.Random(options.seed)
+    settings, expected_violation = CONTROLS.get(options.without, ("", None))
+    cluster = ClusterWithClocks()
+    dns = Dns(cluster.folder)
+    clock = cluster.clock_variables("application")
+
+    is_expected = False
+    with (
+        cluster,
+        Postgres(fsync=True) as postgres,
+        Shop(cluster, postgres, settings=settings, has_relay=options.without != "outbox", variables=clock) as shop,
+    ):
         try:
-            counts = run(shop, faults_of(shop, cluster, postgres, dns, rng), asked.orders, rng)
-            found = Counter[str]()
-            for problem, order in shop.violations(has_deploys=DEPLOY in counts):
-                if not found[problem]:
-                    print(f"order {order}: {problem}; its job:", shop.query(f"SELECT job FROM store_order WHERE id = {order}"))
-                found[problem] += 1
-            print(*(f"{count:>4}  {name}" for name, count in sorted(counts.items())), sep="\n")
-            print(
-                f"{shop.count('store_order')} orders committed, {shop.rollbacks} rolled back;",
-                f"{shop.count('store_shipment WHERE labels IS NOT NULL')} shipped,",
-                f"{shop.count('store_payment WHERE cents < 0')} refunded ({len(shop.query(ABANDONED))} by a deploy)",
-                f"in {time.monotonic() - begun:.0f} s; violations: {dict(found) or 'none'}",
-            )
-            is_whole = len(shop.acknowledged) >= asked.orders and not any("by itself" in it for it in counts)
-            is_expected = is_whole and (CONTROLS[asked.without][1] in found if asked.without else not found)
+            deploys = Deploys(shop)
+            shop.manage("migrate", "--run-syncdb")
+            shop.start(*shop.processes)
+            run(shop, faults_of(shop, deploys, cluster, postgres, dns, rng), options.orders, rng)
+
+            violations = shop.report(options.orders, has_bad_deploys=BAD_DEPLOY in shop.events)
+            assert shop.events["a Python worker was crashed by a poison job"], "no poison job has run"
+            is_expected = expected_violation in violations if expected_violation else not violations
         finally:
             if not is_expected:
-                kept = ROOT / "target" / "clients" / f"shop-{asked.seed}"
-                shutil.copytree(cluster.folder, kept, ignore=shutil.ignore_patterns("n?", "labels"), dirs_exist_ok=True)
-                print(f"logs: {kept}")
+                shop.keep_logs(f"shop-{options.seed}")
     return is_expected
 
 

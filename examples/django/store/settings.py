@@ -8,8 +8,7 @@ ROOT_URLCONF = "store.urls"
 DATABASES = {"default": {"ENGINE": "django.db.backends.postgresql", "NAME": os.environ.get("PGDATABASE", "postgres")}}
 INSTALLED_APPS = ["quorate.django", "quorate.django.outbox", "store"]
 DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
-# Steps get the job's attempts and backoff, so they outlast an outage of the database or of a partner.
-OPTIONS = {"outbox": True, "retry_for": 1800, "backoff": {"initial": 0.5, "max": 3}}
+OPTIONS = {"outbox": True}
 TASKS = {"default": {"BACKEND": "quorate.django.QuorateBackend", "OPTIONS": OPTIONS}}
 #: The mock payment service and the mock carrier are views of this application.
 PARTNERS = os.environ.get("STORE_PARTNERS", "http://127.0.0.1:8000")

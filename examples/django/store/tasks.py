@@ -37,7 +37,7 @@ def fulfil(order_id: int, items: list[str]) -> None:
     job, cents = quorate.current_job(), 100 * len(items)
     assert isinstance(job, quorate.Claimed)
     job.step("charge", post, "/payments", f"{job.id}/charge", order=order_id, cents=cents)
-    label = {"queue": "labels", "type": "label", "retry_for": 1800}
+    label = {"queue": "labels", "type": "label"}
     children = [label | {"payload": {"order": order_id, "item": it}} for it in items]
     try:
         labels = list(job.gather("labels", children).results())
