@@ -146,6 +146,20 @@ async fn a_repeated_end_brings_no_job_that_has_ended_since() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_corrected_completion_is_not_a_repeat_of_the_refused_one() {
+    let site = TestNode::start().await;
+    let work = first_of(&site, &["a", "b", "c"]).await;
+    let conflict = json!({"work_id": "c", "queue": "q", "payload": "other"});
+    let refused =
+        json!({"work_id": "a", "token": work["token"], "then": [conflict], "next": next()["next"]});
+    site.post("/work/complete", &refused.to_string()).await.failed(409, "id_conflict");
+
+    // The refused call's job is released in the background, so either job may come.
+    let next_job = &site.settle("complete", &work, next()).await["next"];
+    assert_eq!(site.settle("complete", next_job, json!({})).await["status"], "completed");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_batch_that_only_overlaps_an_earlier_one_brings_other_jobs() {
     let site = TestNode::start().await;
     let a = first_of(&site, &["a", "b", "c"]).await;

@@ -8,11 +8,14 @@ use state::{ClaimedJob, Command, LeaseRef, Outcome, RequestId, Rev, Version};
 use wire::{ClaimBatchResponse, ClaimKind, ClaimRequest, ClaimResponse, Done, Work};
 
 use super::dependencies;
-use crate::http::{
-    call::Call,
-    connection::{Activity, UndeliveredJobs},
-    convert::{command, present},
-    reply::{Failure, Reply, SingleOrBatch, accepted, refusal},
+use crate::{
+    http::{
+        call::Call,
+        connection::{Activity, UndeliveredJobs},
+        convert::{command, present},
+        reply::{Failure, Reply, SingleOrBatch, accepted, refusal},
+    },
+    node::Unavailable,
 };
 
 pub(super) async fn claim(call: Call) -> Result<Reply, Failure> {
@@ -102,6 +105,25 @@ async fn claim_jobs(mut call: Call, kind: ClaimKind) -> Result<ClaimedJobs, Fail
     Ok(ClaimedJobs { work, rev, delivery: JobDeliveryGuard(delivery) })
 }
 
+/// The claim in a request that ends jobs.
+pub(super) struct NextClaim {
+    request: Box<ClaimRequest>,
+    request_id: RequestId,
+}
+
+impl NextClaim {
+    /// Unless the claim has a request id, only a repeat of the same `verb` and `body` gets the same
+    /// one. The body has fencing tokens, so no call for other attempts equals it.
+    pub(super) fn new(request: Box<ClaimRequest>, verb: &str, body: &[u8]) -> Self {
+        let request_id = request.request_id.clone().unwrap_or_else(|| {
+            let hash = Sha256::new().chain_update(verb).chain_update(body).finalize();
+            let digits = HEXLOWER.encode(&hash[..10]);
+            RequestId::parse(&format!("next:{digits}")).expect("hex digits are a name")
+        });
+        Self { request, request_id }
+    }
+}
+
 /// The next jobs of a worker that has ended others.
 #[derive(Default)]
 pub(super) struct NextJobs {
@@ -118,15 +140,15 @@ pub(super) struct NextJobs {
 pub(super) async fn end_and_claim(
     call: &Call,
     ends: Vec<Command>,
-    mut next: ClaimRequest,
+    next: NextClaim,
     kind: ClaimKind,
 ) -> Result<(Vec<Outcome>, NextJobs), Failure> {
     let handle = &call.server.handle;
-    next.node_id = call.worker(next.node_id);
-    let has_request_id = next.request_id.is_some();
-    let request_id = next.request_id.clone().unwrap_or_else(|| request_id_after(&ends));
-    let wants_dependencies = next.dependencies;
-    let claim = command::claim(next, kind, request_id);
+    let NextClaim { mut request, request_id } = next;
+    request.node_id = call.worker(request.node_id);
+    let has_request_id = request.request_id.is_some();
+    let wants_dependencies = request.dependencies;
+    let claim = command::claim(*request, kind, request_id);
     call.claims_within(&claim.with.claim.queues)?;
 
     let can_claim = !call.server.rate_limits.is_used_up(&call.caller);
@@ -152,7 +174,11 @@ pub(super) async fn end_and_claim(
         Ok(BTreeMap::new())
     };
     let Ok(job_dependencies) = job_dependencies else {
-        // The jobs are ended, so the call must not fail. The worker claims again.
+        if !has_request_id {
+            // Only a repeat of this call can get the claimed jobs.
+            return Err(refusal(handle, Unavailable::OutcomeUnknown));
+        }
+        // The jobs are ended, so the call must not fail. The worker claims again with its id.
         return Ok((outcomes, NextJobs::default()));
     };
 
@@ -161,22 +187,6 @@ pub(super) async fn end_and_claim(
         dependencies::attach(&mut work, job_dependencies);
     }
     Ok((outcomes, NextJobs { work, rev }))
-}
-
-/// The request id of a `next` claim that has none. It is the same only for calls that end the same
-/// attempts in the same way.
-fn request_id_after(ends: &[Command]) -> RequestId {
-    let mut hash = Sha256::new();
-    for end in ends {
-        let is_completion = end.completion().is_some();
-        hash.update([u8::from(is_completion)]);
-        for lease in end.leases() {
-            hash.update(lease.token.0.to_le_bytes());
-        }
-    }
-
-    let digits = HEXLOWER.encode(&hash.finalize()[..10]);
-    RequestId::parse(&format!("next:{digits}")).expect("hex digits are a name")
 }
 
 fn leases_of(claimed: &[ClaimedJob]) -> Vec<LeaseRef> {

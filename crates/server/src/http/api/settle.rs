@@ -5,12 +5,12 @@ use std::{mem, time::Duration};
 
 use state::{AttemptMark, Command, Heartbeat, JobId, LeaseRef, Outcome, Retry, State, Version};
 use wire::{
-    AndClaim, AndNext, ApiError, ClaimKind, ClaimRequest, CompleteBatchRequest,
-    CompleteBatchResponse, CompleteRequest, Done, FailRequest, HeartbeatRequest, HeartbeatResponse,
-    HeartbeatStatus, Item, ReleaseRequest, SettleResponse, StartRequest,
+    AndClaim, AndNext, ApiError, ClaimKind, CompleteBatchRequest, CompleteBatchResponse,
+    CompleteRequest, Done, FailRequest, HeartbeatRequest, HeartbeatResponse, HeartbeatStatus, Item,
+    ReleaseRequest, SettleResponse, StartRequest,
 };
 
-use super::claims;
+use super::claims::{self, NextClaim};
 use crate::{
     http::{
         call::Call,
@@ -82,8 +82,7 @@ async fn submit_heartbeat(call: &Call, heartbeat: Heartbeat) -> Result<Heartbeat
 }
 
 pub(super) async fn complete(mut call: Call) -> Result<Reply, Failure> {
-    let AndClaim { request: complete, next } =
-        AndClaim::<CompleteRequest>::parse(&call.body_alone()?)?;
+    let (complete, next) = parse_end(&mut call, "complete", AndClaim::<CompleteRequest>::parse)?;
     call.server.rate_limits.wait_to_add(&call.caller, complete.then.iter().collect()).await?;
 
     let work_id = complete.work_id.clone();
@@ -94,13 +93,24 @@ pub(super) async fn complete(mut call: Call) -> Result<Reply, Failure> {
     end(&call, work_id, commands, next, hints).await
 }
 
+/// Reads a request that ends jobs, and its claim of the next ones.
+fn parse_end<Request>(
+    call: &mut Call,
+    verb: &str,
+    parse: impl FnOnce(&[u8]) -> Result<AndClaim<Request>, ApiError>,
+) -> Result<(Request, Option<NextClaim>), ApiError> {
+    let body = call.body_alone()?;
+    let AndClaim { request, next } = parse(&body)?;
+    Ok((request, next.map(|claim| NextClaim::new(claim, verb, &body))))
+}
+
 /// Ends a job with the last of `commands`, and claims the worker's next job if the request has
 /// `next`.
 async fn end(
     call: &Call,
     work_id: JobId,
     commands: Vec<Command>,
-    next: Option<Box<ClaimRequest>>,
+    next: Option<NextClaim>,
     hints: Vec<JobHint>,
 ) -> Result<Reply, Failure> {
     let failed_lease = if let Some(Command::Fail(fail)) = commands.last() {
@@ -113,7 +123,7 @@ async fn end(
         None => (call.submit(commands).await?, None),
         Some(next) => {
             let (outcomes, next) =
-                claims::end_and_claim(call, commands, *next, ClaimKind::One).await?;
+                claims::end_and_claim(call, commands, next, ClaimKind::One).await?;
             (outcomes, Some(next))
         }
     };
@@ -135,8 +145,8 @@ async fn end(
 }
 
 pub(super) async fn complete_batch(mut call: Call) -> Result<Reply, Failure> {
-    let AndClaim { request: batch, next } =
-        AndClaim::<CompleteBatchRequest<_>>::parse(&call.body_alone()?)?;
+    let (batch, next) =
+        parse_end(&mut call, "complete_batch", AndClaim::<CompleteBatchRequest<_>>::parse)?;
     let then = batch.items.iter().flatten().flat_map(|item| &item.then).collect();
     call.server.rate_limits.wait_to_add(&call.caller, then).await?;
     let hints: Vec<Vec<_>> = batch
@@ -161,7 +171,7 @@ pub(super) async fn complete_batch(mut call: Call) -> Result<Reply, Failure> {
         None => (call.submit(commands).await?, None),
         Some(next) => {
             let (outcomes, next) =
-                claims::end_and_claim(&call, commands, *next, ClaimKind::Batch).await?;
+                claims::end_and_claim(&call, commands, next, ClaimKind::Batch).await?;
             (outcomes, Some(next))
         }
     };
@@ -197,7 +207,7 @@ fn completed(work_id: JobId, outcome: Outcome, index: usize) -> Item<SettleRespo
 }
 
 pub(super) async fn fail(mut call: Call) -> Result<Reply, Failure> {
-    let AndClaim { request: mut fail, next } = AndClaim::<FailRequest>::parse(&call.body_alone()?)?;
+    let (mut fail, next) = parse_end(&mut call, "fail", AndClaim::<FailRequest>::parse)?;
     let forget = mem::take(&mut fail.forget);
     let interrupted = fail.interrupted;
     let work_id = fail.work_id.clone();
