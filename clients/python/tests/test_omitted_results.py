@@ -84,7 +84,7 @@ def test_the_job_completes_once_with_one_warning(task, working, caplog, way):
         jobs = {name: giving.add(name) for name in RESULTS}
         for name, added in jobs.items():
             job = added.wait(60)
-            assert (job.state, job.result, job.progress) == ("completed", None, None)
+            assert (job.state, job.raw.get("result"), job.progress) == ("completed", None, None)
             assert RESULTS[name][1] in job.result_omitted
             with pytest.raises(quorate.ResultOmitted) as raised:
                 added.result()

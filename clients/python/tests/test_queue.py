@@ -1,6 +1,7 @@
 """The client against a real server."""
 
 import asyncio
+import copy
 import threading
 import time
 from datetime import UTC, datetime, timedelta
@@ -87,7 +88,10 @@ def test_what_a_function_raises_decides(server):
         refused = work.add("refuse").wait(20)
         assert (refused.state, refused.error, refused.attempt) == ("failed", "no such address", 1)
         done = work.add("no JSON").wait(20)
-        assert (done.state, done.result, "isn't JSON" in done.result_omitted) == ("completed", None, True)
+        assert (done.state, "isn't JSON" in done.result_omitted) == ("completed", True)
+        assert copy.deepcopy(done) == done and "result_omitted" in repr(done)
+        with pytest.raises(quorate.ResultOmitted, match="isn't JSON"):
+            _ = done.result
 
 
 # Situation: a function holds the interpreter for longer than its lease lasts. Claim: it keeps the job.

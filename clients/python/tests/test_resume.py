@@ -289,7 +289,7 @@ def test_wait_for_fails_a_workflow_and_names_receive(workflow, working):
         except Exception:
             current_job().step("refund", pytest.fail)
 
-    with working(), pytest.raises((quorate.Refuse, quorate.JobEnded), match=r"job.receive\('approval', \['approval'\]\)"):
+    with working(), pytest.raises((quorate.Refuse, quorate.JobEnded), match=r"receive\('approval', \['approval'\], timeout="):
         work.add().result(20)
 
 

@@ -88,7 +88,7 @@ def test_whatever_a_function_does_the_job_ends(server, client, function, request
         assert (ended[name].state, ended[name].error[: len(wanted)]) == ("failed", wanted)
     assert "\x1b" not in ended["colours"].error
     for name, (_, reason) in RETURNS.items():
-        assert (ended[name].state, ended[name].result) == ("completed", None)
+        assert (ended[name].state, ended[name].raw.get("result")) == ("completed", None)
         assert ended[name].result_omitted.startswith(reason) if reason else ended[name].result_omitted is None
 
 

@@ -426,7 +426,8 @@ export class Claimed {
   /** @deprecated Signals were removed, so this fails the job. Use `receive(name, [name])`. */
   waitFor(name: never): Promise<never> {
     const quoted = JSON.stringify(name);
-    const error = new Refuse(`\`job.waitFor\` was removed: use \`(await job.receive(${quoted}, [${quoted}])).value\`, with ${WORKFLOW_OPTION}`);
+    const replacement = `(await job.receive(${quoted}, [${quoted}], { timeoutMs })).value`;
+    const error = new Refuse(`\`job.waitFor\` was removed: use \`${replacement}\`, with the same timeout and ${WORKFLOW_OPTION}`);
     return this.#workflow?.refuse("a wait", error) ?? this.#abandonFunction(error);
   }
 

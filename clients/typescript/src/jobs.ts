@@ -1,8 +1,10 @@
 // Jobs as they are added, and as they stand.
 
+import { ResultLost } from "./errors.js";
 import { newId } from "./ids.js";
 import type { Json } from "./json.js";
 import { checkedJson, optionsOf, toApiFields } from "./options.js";
+import { omissionMessage } from "./results.js";
 import { retryFields, type Backoff } from "./retries.js";
 import { summaryOf, type ChildCounts, type ChildState, type SavedSummary } from "./saved.js";
 import { fittedTags, tagsMaxOf } from "./tags.js";
@@ -120,7 +122,7 @@ export interface Job {
   attempt: number;
   /** The last progress that a worker reported. */
   progress?: Json;
-  /** What it produced. */
+  /** What it produced. Reading it throws `ResultLost` if it couldn't be stored. */
   result?: Json;
   /** Why it has completed without its result, for example because that was too large. */
   resultOmitted?: string;
@@ -226,7 +228,11 @@ export function jobOf(raw: RawJob): Job {
   if (typeof source === "string") rest["deadLetterOf"] = source;
   if (typeof waitingFor === "string") rest["waitingFor"] = waitingFor;
   if (rest["saved"]) rest["saved"] = summaryOf(rest["saved"]);
-  return { state: "claimed", queue: "", priority: 0, attempt: 0, payload: null, tags: {}, ...rest, id, type: type ?? "", raw } as Job;
+
+  const job = { state: "claimed", queue: "", priority: 0, attempt: 0, payload: null, tags: {}, ...rest, id, type: type ?? "", raw } as Job;
+  if (typeof omitted !== "string") return job;
+  // It isn't enumerable, so the job can still be copied and printed.
+  return Object.defineProperty(job, "result", { get: () => { throw new ResultLost(omissionMessage(id, omitted)); } });
 }
 
 /** Whether a job will not change any more, unless somebody retries it. */
@@ -235,6 +241,7 @@ export function hasEnded(state: string | undefined): boolean {
 }
 
 /** Whether a job's work was done. Deleting a moved dead letter also completes it, but without a result. */
-export function hasSucceeded({ state, deadLetterOf, result = null, resultOmitted }: Job): boolean {
-  return state === "completed" && (deadLetterOf === undefined || result !== null || resultOmitted !== undefined);
+export function hasSucceeded(job: Job): boolean {
+  const hasResult = job.resultOmitted !== undefined || (job.result ?? null) !== null;
+  return job.state === "completed" && (job.deadLetterOf === undefined || hasResult);
 }

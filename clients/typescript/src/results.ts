@@ -40,8 +40,8 @@ function shortened(flaw: string): string {
 }
 
 /** Whether a job has completed, but its result may be gone. Unlike an archived job, a tombstone doesn't say whether there was one. */
-export function lacksResult({ state, result, resultOmitted, raw }: Job): boolean {
-  return state === "completed" && raw["tombstone"] === true && result === undefined && resultOmitted === undefined;
+export function lacksResult(job: Job): boolean {
+  return job.state === "completed" && job.raw["tombstone"] === true && job.resultOmitted === undefined && job.result === undefined;
 }
 
 /** The message for such a job. */

@@ -41,8 +41,10 @@ test("`result` throws for an omitted result, `wait` has the reason, and the work
       const added = await make.add(kind);
       await assert.rejects(added.result(SOON), (error) => error instanceof ResultLost && reason.test(error.message));
 
-      const { state, result, resultOmitted } = await added.wait(SOON);
-      assert.deepEqual([state, result], ["completed", undefined]);
+      const job = await added.wait(SOON);
+      const { state, resultOmitted } = structuredClone(job);
+      assert.equal(state, "completed");
+      assert.throws(() => job.result, ResultLost);
       assert.match(`is omitted: ${resultOmitted}`, reason);
       await until("the worker warns", () => warnings.length > 0);
       assert.deepEqual(warnings.splice(0), [`the result of job ${added.id} is omitted: ${resultOmitted}`]);

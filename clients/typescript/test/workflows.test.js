@@ -307,7 +307,7 @@ test("misuse fails the job permanently, even if it is caught", async () => {
     [(job) => job.sleep("a", "1h"), /a Date or a number of milliseconds, not "1h"/],
     [(job) => job.sleep("a", new Date(NaN)), /invalid date/],
     ...["", "a\n", "ü".repeat(129), "\ud800", 7].map((name) => [(job) => job.step(name, down), /the name of a step/]),
-    [(job) => job.waitFor("go"), /waitFor` was removed.*job.receive\("go", \["go"\]\)/],
+    [(job) => job.waitFor("go"), /waitFor` was removed.*job.receive\("go", \["go"\], \{ timeoutMs \}\)/],
     [(job) => job.receive("a", []), /1 to 16 topics/],
   ]) {
     let runs = 0;

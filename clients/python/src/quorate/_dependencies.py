@@ -10,7 +10,7 @@ from ._equality import difference
 from ._handles import AsyncClaimed
 from ._values import ValueCodec
 from .errors import ApiError, NotPermitted, OutcomeUnknown, QuorateError, Refuse, Unreachable
-from .jobs import REMOVAL, Job, has_lost_result, has_succeeded
+from .jobs import REMOVAL, Job, has_lost_result, has_succeeded, stored_result
 
 #: In a payload, `{"$result": "ID"}` stands for the result of a job that this one depends on.
 REFERENCE = "$result"
@@ -115,7 +115,7 @@ async def read_omitted(job: AsyncClaimed, *, waits: bool = True) -> None:
 def as_dependency(job: Job) -> dict[str, Any]:
     """Return a job as a claim lists it among the dependencies."""
     omission = {"omitted": job.result_omitted is not None, "omitted_reason": job.result_omitted}
-    return {"work_id": job.id, "state": job.state, "result": job.result} | omission
+    return {"work_id": job.id, "state": job.state, "result": stored_result(job)} | omission
 
 
 async def _read(job: AsyncClaimed, name: str) -> Job | None:

@@ -412,7 +412,8 @@ class AsyncClaimed:
 
     def wait_for(self, name: str, *_args: object, **_options: object) -> NoReturn:
         """Fail the job, because `receive` has replaced this method. An `AttributeError` could be caught."""
-        self._refuse(f"`job.wait_for` was removed: use `job.receive({name!r}, [{name!r}]).value`, with `workflow=True`")
+        replacement = f"job.receive({name!r}, [{name!r}], timeout=…).value"
+        self._refuse(f"`job.wait_for` was removed: use `{replacement}`, with the same timeout and `workflow=True`")
 
     @checks_options
     def options(self, *, max_attempts: int | None = None, result: bool = True) -> AsyncStepOptions:

@@ -9,7 +9,7 @@ from typing import Any, get_args
 from ._json import encoded
 from .children import ChildState
 from .errors import IdConflict
-from .jobs import Job
+from .jobs import Job, stored_result
 
 BATCH_TYPE = "quorate.batch"
 #: How much of a child's error its parent gets, bytes.
@@ -43,7 +43,7 @@ def _row(index: int, job: Job) -> dict[str, Any]:
         job.state if job.has_ended else "unfinished",
         job.error and job.error.encode()[:_ERROR_MAX].decode(errors="ignore"),
     )
-    row = {"index": index, "work_id": job.id, "state": state, "result": job.result, "error": error}
+    row = {"index": index, "work_id": job.id, "state": state, "result": stored_result(job), "error": error}
     if job.result_omitted is not None:
         row |= {"omitted": True, "omitted_reason": f"the result of child {index} is omitted: {job.result_omitted}"}
     return row

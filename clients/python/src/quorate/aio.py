@@ -606,7 +606,7 @@ class AsyncClient:
         """Claim one job after the other, for ever: `async for job in client.jobs("mail")`.
 
         A job that the loop hasn't ended is complete when it asks for the next one. When the loop is left, by `break` or by an
-        error, the job is requeued as a failed attempt; `async with job` says what became of it.
+        error, the job is requeued as a lost attempt; `async with job` says what became of it.
         """
         job = None
         while True:

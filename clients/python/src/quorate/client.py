@@ -509,7 +509,7 @@ class Client:
         """Claim one job after the other, for ever: `for job in client.jobs("mail")`.
 
         A job that the loop hasn't ended is complete when it asks for the next one. When the loop is left, by `break` or by an
-        error, the job is requeued as a failed attempt; `with job` says what became of it.
+        error, the job is requeued as a lost attempt; `with job` says what became of it.
         """
         job = None
         while True:

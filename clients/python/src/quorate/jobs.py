@@ -232,7 +232,7 @@ class Job:
     max_attempts: int = 0
     #: The last progress that a worker reported.
     progress: Any = None
-    #: What it produced; `None` if that is omitted.
+    #: What it produced. Reading it raises `ResultOmitted` if it couldn't be stored.
     result: Any = None
     #: The last error that a worker reported.
     error: str | None = None
@@ -293,18 +293,39 @@ class Job:
         known = {name: raw[name] for name in same if raw.get(name) is not None}
         if "result_omitted" in known:
             known.pop("result", None)  # The stored value may be a substitute.
-        return cls(id=raw["work_id"], type=raw.get("work_type", ""), raw=raw, **known)
+        kind = JobWithOmittedResult if "result_omitted" in known else cls
+        return kind(id=raw["work_id"], type=raw.get("work_type", ""), raw=raw, **known)
+
+
+@dataclass(frozen=True, slots=True)
+class JobWithOmittedResult(Job):
+    """A completed job whose result couldn't be stored. `None` would look like a result."""
+
+    result: Any = field(init=False, repr=False, compare=False)
+
+    def __getattr__(self, name: str) -> Any:
+        if name == "result":
+            raise result_omitted(self.id, str(self.result_omitted))
+        return object.__getattribute__(self, name)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return Job.of, (self.raw,)
+
+
+def stored_result(job: Job) -> Any:
+    """Return a job's result, or `None` if that is omitted."""
+    return job.result if job.result_omitted is None else None
 
 
 def has_succeeded(job: Job) -> bool:
     """Return whether a job's work was done. Deleting a moved dead letter also completes it, but without a result."""
-    has_result = job.result is not None or job.result_omitted is not None
+    has_result = job.result_omitted is not None or job.result is not None
     return job.state == "completed" and (job.dead_letter_of is None or has_result)
 
 
 def has_lost_result(job: Job) -> bool:
     """Return whether a completed job may have had a result that is no longer stored."""
-    return job.state == "completed" and bool(job.raw.get("tombstone")) and job.result is None and job.result_omitted is None
+    return job.state == "completed" and bool(job.raw.get("tombstone")) and job.result_omitted is None and job.result is None
 
 
 @dataclass(frozen=True, slots=True)

@@ -22,7 +22,7 @@ from .._json import encoded
 from .._multidicts import checked_multidicts
 from .._results import StoredResult, stored, unstorable
 from .._validation import problem_of
-from ..jobs import Job, has_succeeded, milliseconds
+from ..jobs import Job, has_succeeded, milliseconds, stored_result
 from ._result import result_class, return_value_of
 from ._settings import WORKFLOW_OPTIONS
 
@@ -149,7 +149,7 @@ def result_of(task: Any, job: Job) -> Any:
         # Django counts attempts by this list, but the job's history may be incomplete.
         worker_ids=["-"] * (job.attempt - len(workers)) + workers,
     )
-    object.__setattr__(result, "_return_value", return_value_of(StoredResult(job.result, job.result_omitted)))
+    object.__setattr__(result, "_return_value", return_value_of(StoredResult(stored_result(job), job.result_omitted)))
     return result
 
 
