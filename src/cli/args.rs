@@ -137,6 +137,8 @@ pub(super) enum Command {
     /// Add jobs in PostgreSQL transactions: schema, relay, status.
     Outbox(outbox::OutboxArgs),
     /// Run failed or other finished jobs again.
+    ///
+    /// Prints the job ids if you give one id or only `--queue`, and otherwise the number of jobs. A terminal shows the number.
     Retry(retry::RetryArgs),
     /// Erase finished jobs and their data.
     Discard(discard::DiscardArgs),

@@ -1,9 +1,9 @@
 //! The configuration: collected from all sources, then checked once.
 //!
 //! ```text
-//!   flags ──▶┐
-//!   environment (QUEUE_*, then the older P2P_*) ──▶├─▶ RawConfig: each key's value and origin ───▶ Config
-//!   file (cluster.yaml or .toml) ──▶┘                                             (or all errors)
+//!   flags ─────────────────────────────┐
+//!   environment (QUEUE_*, then P2P_*) ─┼─▶ RawConfig: each key's value and origin ─▶ Config, or all errors
+//!   file (cluster.yaml or .toml) ──────┘
 //! ```
 //! A flag overrides an environment variable, which overrides the file, which overrides the default. Setting a
 //! key in several places is never an error. Only [`ProcessEnvironment`] reads the environment; checking is a

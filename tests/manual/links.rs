@@ -24,7 +24,9 @@ fn every_link_between_the_pages_leads_somewhere() {
     let mut broken = Vec::new();
     for page in &pages {
         let text = fs::read_to_string(root().join(page)).unwrap();
-        for link in text.split("](").skip(1).filter_map(|rest| rest.split_once(')')) {
+        // Every other part is a code block.
+        let prose: String = text.split("```").step_by(2).collect();
+        for link in prose.split("](").skip(1).filter_map(|rest| rest.split_once(')')) {
             let (target, anchor) = link.0.split_once('#').unwrap_or((link.0, ""));
             if target.contains("://") {
                 continue;

@@ -103,7 +103,7 @@ const PROMISE: &str = "\
 docs/guarantees.md (\"Backward compatibility\") makes two promises:
 - The data of every release opens whole. Give stored data a new variant at the end, never a new field (crates/state/DESIGN.md).
 - A program that follows the last release's manual keeps working. Break it only where users gain, with a loud error and an
-  upgrade step in the changelog.";
+  step on the upgrade page.";
 
 /// The folder of this test.
 pub(crate) fn here() -> PathBuf {

@@ -1,4 +1,4 @@
-//! The changelog's upgrade steps, applied to recorded calls whose effect has changed on purpose.
+//! The upgrade page's steps, applied to recorded calls whose effect has changed on purpose.
 //!
 //! The recorded call is still made, and `changed.txt` declares its differences. Further calls then restore the old state, so that
 //! all later calls can be compared.

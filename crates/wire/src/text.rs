@@ -11,7 +11,7 @@ const DAMAGED_BYTES_MAX: usize = 256 << 10;
 /// parsers.
 ///
 /// This happens in responses, not in requests. A job's identity includes a hash of its payload's bytes. If requests
-/// changed these bytes, a repeated `add` wouldn't match a job that an older release has stored.
+/// changed these bytes, a repeated `add` wouldn't match a job that is already stored.
 pub fn readable(json: &str) -> Cow<'_, str> {
     let has_escapes = memchr::memchr(BACKSLASH, json.as_bytes()).is_some();
     if !has_escapes || !json.contains("\\ud") && !json.contains("\\uD") {

@@ -1,4 +1,4 @@
-//! Workflows whose code changes between their runs (S34). Until the log has version 10, they wait as in release 0.7.
+//! Workflows whose code changes between their runs (S34). Until the log has version 10, they wait for signals.
 //!
 //! A job's path is the step `charge`, and a sleep. The deployed code calls `refund` instead.
 

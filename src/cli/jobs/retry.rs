@@ -41,8 +41,6 @@ one that discards an outcome after which the job began other steps, repeats a co
 or runs a child whose parent has gone on without it. Add a new job instead.";
 
 /// Run failed, cancelled or expired jobs again, with all their attempts.
-///
-/// Prints the job ids if you give one id or only `--queue`, and otherwise the number of jobs. A terminal shows the number.
 #[derive(Debug, Args)]
 #[command(
     override_usage = "queue retry <ID>...\n       queue retry --queue <QUEUE>|--error <TEXT>|… [--all]"

@@ -84,8 +84,8 @@ impl SignalArgs {
         };
         let (id, name) = (word(0, "ID"), word(1, "NAME"));
         Failure::usage(format!(
-            "`queue signal` was removed; send a message with `queue send {id} {name}`, or end a sleep with \
-             `queue wake {id} {name}`"
+            "`queue signal` was removed; send a message with `queue send {id} {name}` and the same `--value`, or \
+             end a sleep with `queue wake {id} {name}`"
         ))
     }
 }

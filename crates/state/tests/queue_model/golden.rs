@@ -610,7 +610,7 @@ const CHANGED: &str = "\
 the rules changed for logs that other builds follow as well: their replicas would no longer agree with this one.
 Put the old rule back, and have the new one apply from the next version on, `if self.version >= …`: crates/state/DESIGN.md
 says how a version is made. Take the new number only if you changed what `commands.rs` generates, or if no release has this
-version yet (docs/guarantees.md)";
+version yet (see the table of releases on the upgrade page)";
 
 // Voters of two builds stand in one cluster, and go on with each other's logs.
 #[test]

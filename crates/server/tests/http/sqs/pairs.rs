@@ -1,4 +1,4 @@
-//! Pairs of features that release 0.4 got wrong, through the native API and SQS. `crates/state/tests/queue_invariants` has the general rules.
+//! Pairs of features that interact, through the native API and SQS. `crates/state/tests/queue_invariants` has the general rules.
 
 use serde_json::{Value, json};
 
