@@ -2,10 +2,9 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use data_encoding::HEXLOWER;
-use sha2::{Digest as _, Sha256};
 use state::{ClaimedJob, Command, LeaseRef, Outcome, RequestId, Rev, Version};
 use wire::{ClaimBatchResponse, ClaimKind, ClaimRequest, ClaimResponse, Done, Work};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::dependencies;
 use crate::{
@@ -116,9 +115,8 @@ impl NextClaim {
     /// one. The body has fencing tokens, so no call for other attempts equals it.
     pub(super) fn new(request: Box<ClaimRequest>, verb: &str, body: &[u8]) -> Self {
         let request_id = request.request_id.clone().unwrap_or_else(|| {
-            let hash = Sha256::new().chain_update(verb).chain_update(body).finalize();
-            let digits = HEXLOWER.encode(&hash[..10]);
-            RequestId::parse(&format!("next:{digits}")).expect("hex digits are a name")
+            let hash = xxh3_64_with_seed(body, xxh3_64(verb.as_bytes()));
+            RequestId::parse(&format!("next:{hash:x}")).expect("hex digits are a name")
         });
         Self { request, request_id }
     }
