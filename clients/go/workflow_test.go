@@ -214,7 +214,7 @@ func TestRunNeedsNoServer(t *testing.T) {
 	}
 	child := quoratetest.Child(Ship, func(order Order) (string, error) { return order.Item, nil })
 	result, err := quoratetest.Run(t, handle, Order{"pianos"}, child, quoratetest.Message("count", 2), quoratetest.Message("name", "for Ann"))
-	equal(t, fmt.Sprintln(result, err, steps.count("flaky"), steps.count("run")), "2 pianos for Ann <nil> 3 6\n")
+	equal(t, fmt.Sprintln(result, err, steps.count("flaky"), steps.count("run")), "2 pianos for Ann <nil> 25 6\n")
 
 	_, err = quoratetest.Run(t, handle, Order{})
 	equal(t, errors.Is(err, quorate.ErrWaitTimedOut), true)

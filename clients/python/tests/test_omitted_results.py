@@ -196,7 +196,8 @@ def test_a_result_that_changes_before_it_is_sent_is_omitted(client, queue):
 def test_a_substitute_of_an_older_worker_is_hidden(client, queue):
     added = client.add(queue=queue)
     client.claim(queue)[0].complete("abc… (the rest was too large for a result)")
-    assert added.wait(20).result is None
+    with pytest.raises(quorate.ResultOmitted, match="too large"):
+        _ = added.wait(20).result
     with pytest.raises(quorate.ResultOmitted, match="too large"):
         added.result()
 

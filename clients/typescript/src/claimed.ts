@@ -13,7 +13,8 @@ import { redirectProperties } from "./foreign-members.js";
 import {
   newRunStates, replace, RunState, runStateAt, setIfOpen, type HeartbeatCommand, type LostLease, type RunStateSlot,
 } from "./heartbeat-messages.js";
-import { asItems, jobOf, type Job, type Json, type NewJob, type RawJob, type State } from "./jobs.js";
+import { jobOf } from "./job-reader.js";
+import { asItems, type Job, type Json, type NewJob, type RawJob, type State } from "./jobs.js";
 import { fieldsOf, type WarningHandler } from "./logs.js";
 import { checkOptions } from "./option-names.js";
 import { checkedNumber, checkedJson } from "./options.js";

@@ -20,7 +20,8 @@ import {
 } from "./heartbeat-messages.js";
 import { newId } from "./ids.js";
 import { Batch, startBatch, type BatchOptions } from "./job-batch.js";
-import { asItems, asSent, hasEnded, idsOf, jobOf, type Job, type JobOptions, type Json, type NewJob, type RawJob } from "./jobs.js";
+import { jobOf } from "./job-reader.js";
+import { asItems, asSent, hasEnded, idsOf, type Job, type JobOptions, type Json, type NewJob, type RawJob } from "./jobs.js";
 import { warnerOf, warnOnce, type ErrorHandler, type WarningHandler } from "./logs.js";
 import { LongPollLimiter } from "./long-polls.js";
 import { checkOptions, type OptionTypes } from "./option-names.js";

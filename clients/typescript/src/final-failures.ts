@@ -4,7 +4,7 @@ import type { Claimed } from "./claimed.js";
 import type { Client } from "./client.js";
 import { ApiError } from "./errors.js";
 import { described } from "./failures.js";
-import { jobOf } from "./jobs.js";
+import { jobOf } from "./job-reader.js";
 import { textOf } from "./json.js";
 import { fieldsOf, type ErrorHandler } from "./logs.js";
 

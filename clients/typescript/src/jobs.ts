@@ -1,12 +1,10 @@
 // Jobs as they are added, and as they stand.
 
-import { ResultLost } from "./errors.js";
 import { newId } from "./ids.js";
 import type { Json } from "./json.js";
 import { checkedJson, optionsOf, toApiFields } from "./options.js";
-import { omissionMessage } from "./results.js";
 import { retryFields, type Backoff } from "./retries.js";
-import { summaryOf, type ChildCounts, type ChildState, type SavedSummary } from "./saved.js";
+import type { ChildCounts, ChildState, SavedSummary } from "./saved.js";
 import { fittedTags, tagsMaxOf } from "./tags.js";
 import { keyOf } from "./unique.js";
 
@@ -215,24 +213,6 @@ export function asGiven(body: Record<string, unknown>): { payload?: unknown } & 
     options.backoff = { ...rest, ...(initialMs !== undefined && { initialMs }), ...(maxMs !== undefined && { maxMs }) };
   }
   return { payload, ...options };
-}
-
-/** Reads a job of the HTTP API. */
-export function jobOf(raw: RawJob): Job {
-  const { work_id: id, work_type: type, dead_letter_of: source, waiting_for: waitingFor, result_omitted: omitted, ...rest } = raw;
-  if (typeof omitted === "string") {
-    rest["resultOmitted"] = omitted;
-    // The stored value may be a substitute.
-    delete rest["result"];
-  }
-  if (typeof source === "string") rest["deadLetterOf"] = source;
-  if (typeof waitingFor === "string") rest["waitingFor"] = waitingFor;
-  if (rest["saved"]) rest["saved"] = summaryOf(rest["saved"]);
-
-  const job = { state: "claimed", queue: "", priority: 0, attempt: 0, payload: null, tags: {}, ...rest, id, type: type ?? "", raw } as Job;
-  if (typeof omitted !== "string") return job;
-  // It isn't enumerable, so the job can still be copied and printed.
-  return Object.defineProperty(job, "result", { get: () => { throw new ResultLost(omissionMessage(id, omitted)); } });
 }
 
 /** Whether a job will not change any more, unless somebody retries it. */

@@ -120,5 +120,6 @@ test("a text that an older worker has truncated isn't a result", async () => {
   const added = await client.add(1, { queue: "older" });
   await (await client.claim({ queues: ["older"] }))[0].complete(`${"x".repeat(209_000)}… (cut: 300000 characters)`);
   await assert.rejects(added.result(SOON), ResultLost);
-  assert.equal((await added.wait(SOON)).result, undefined);
+  const job = await added.wait(SOON);
+  assert.throws(() => job.result, ResultLost);
 });

@@ -134,7 +134,7 @@ test("waitFor fails a workflow, and its catch block can't run a step", async (co
     await job.step("charge", () => done.push("charge"));
     await job.waitFor("approval").catch(() => job.step("refund", () => done.push("refund")));
   }, WORKFLOW);
-  await assert.rejects((await add("removed")).result(IN_TIME), /job.receive\("approval", \["approval"\]\)/);
+  await assert.rejects((await add("removed")).result(IN_TIME), /job.receive\("approval", \["approval"\], \{ timeoutMs \}\)/);
   assert.deepEqual([done, await stepsOf("removed")], [["charge"], ["charge"]]);
   assert.throws(() => client.signal("removed", "approval"), /client.send.*client.wake/);
 });
