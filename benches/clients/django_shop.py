@@ -94,9 +94,12 @@ class Shop(ExitStack):
         self.events = Counter[str]()
         self.acknowledged = set[int]()
         self.rollbacks = 0
+        self._customers: list[threading.Thread] = []
+        self._is_closing = threading.Event()
         self.has_ended = threading.Event()
         self.callback(self._kill_all)
         self.callback(self.has_ended.set)
+        self.callback(self._is_closing.set)
 
     def install(self, release: Release, *edits: Mapping[str, str]) -> None:
         """Install the code that processes run from their next start on. Each edit replaces texts in `tasks.py`."""
@@ -166,17 +169,25 @@ class Shop(ExitStack):
             for process in processes:
                 kill(process)
 
-    def open(self, orders: int, rng: random.Random) -> list[threading.Thread]:
-        """Start the approver and the customers. Return the customers, who leave after this many orders."""
-        customers = [
-            threading.Thread(target=self._order, args=(orders, random.Random(rng.random())), daemon=True) for _ in range(2)
+    def open(self, rng: random.Random) -> None:
+        """Start the approver and the customers."""
+        self._customers = [
+            threading.Thread(target=self._order, args=(random.Random(rng.random()),), daemon=True) for _ in range(2)
         ]
-        for thread in [*customers, threading.Thread(target=self._approve, daemon=True)]:
+        for thread in [*self._customers, threading.Thread(target=self._approve, daemon=True)]:
             thread.start()
-        return customers
 
-    def wait_for_orders(self) -> None:
-        """Wait until all orders are closed, or make no progress."""
+    def has_orders(self, orders: int) -> bool:
+        """Return whether this many orders are acknowledged."""
+        assert all(customer.is_alive() for customer in self._customers), "a customer has given up"
+        return len(self.acknowledged) >= orders
+
+    def finish_orders(self) -> None:
+        """Take no further orders, and wait until all are closed, or make no progress."""
+        self._is_closing.set()
+        for customer in self._customers:
+            customer.join()
+
         unfinished = f"store_order WHERE state != 'closed' AND id NOT IN ({ABANDONED})"
         fewest = self.count(unfinished)
         deadline = time.monotonic() + STUCK_TIMEOUT
@@ -187,8 +198,8 @@ class Shop(ExitStack):
                 fewest = left
                 deadline = time.monotonic() + STUCK_TIMEOUT
 
-    def report(self, orders: int, *, has_bad_deploys: bool) -> Counter[str]:
-        """Print the results of a run of this many orders, and return the number of each violation."""
+    def report(self, *, has_bad_deploys: bool) -> Counter[str]:
+        """Print the results of the run, and return the number of each violation."""
         violations = Counter[str]()
         for problem, order in self._violations(has_deploys=has_bad_deploys):
             if not violations[problem]:
@@ -204,7 +215,6 @@ class Shop(ExitStack):
             f"violations: {dict(violations) or 'none'}",
         )
 
-        assert len(self.acknowledged) >= orders, "the customers have given up"
         assert not any("by itself" in name for name in self.events), "a process has exited by itself"
         return violations
 
@@ -236,9 +246,9 @@ class Shop(ExitStack):
         except (OSError, HTTPException, ValueError) as error:
             return {"accepted": False} if getattr(error, "code", 0) == 409 else None
 
-    def _order(self, orders: int, rng: random.Random) -> None:
-        """Place orders until enough are acknowledged. A customer repeats a request until it gets a clear response."""
-        while len(self.acknowledged) < orders and not self.has_ended.wait(rng.expovariate(RATE / 2)):
+    def _order(self, rng: random.Random) -> None:
+        """Place orders until the shop closes. A customer repeats a request until it gets a clear response."""
+        while not self._is_closing.wait(rng.expovariate(RATE / 2)):
             items = rng.sample(["piano", "stool", "lamp"], rng.randint(1, 3)) + ["unicorn"] * (rng.random() < 0.05)
             submit = partial(self._post, "/orders", key=rng.getrandbits(64), item=items)
             if (response := wait_until(submit, "the shop takes no orders"))["accepted"]:

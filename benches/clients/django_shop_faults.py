@@ -217,21 +217,21 @@ def faults_of(
 
 
 def run(shop: Shop, faults: dict[str, Callable[[], None]], orders: int, rng: random.Random) -> None:
-    """Inject the faults in rounds while orders come in, and wait for the orders' end."""
-    customers = shop.open(orders, rng)
-    while any(customer.is_alive() for customer in customers):
+    """Inject whole rounds of faults until there are enough orders. Orders arrive during every fault."""
+    shop.open(rng)
+    while not shop.has_orders(orders):
         for name in rng.sample(list(faults), len(faults)):
             time.sleep(rng.uniform(0.5, 2))
             faults[name]()
             shop.events[name] += 1
             shop.supervise()
-    shop.wait_for_orders()
+    shop.finish_orders()
 
 
 def main() -> bool:
     """Return whether the run ended as expected."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--orders", type=int, default=1000)
+    parser.add_argument("--orders", type=int, default=1000, help="the least number of orders")
     parser.add_argument("--seed", type=int, default=random.randrange(10**6), help="fixes the order of faults, not their timing")
     parser.add_argument("--without", choices=CONTROLS)
     options = parser.parse_args()
@@ -256,7 +256,7 @@ def main() -> bool:
             shop.start(*shop.processes)
             run(shop, faults_of(shop, deploys, cluster, postgres, dns, rng), options.orders, rng)
 
-            violations = shop.report(options.orders, has_bad_deploys=BAD_DEPLOY in shop.events)
+            violations = shop.report(has_bad_deploys=BAD_DEPLOY in shop.events)
             assert shop.events["a Python worker was crashed by a poison job"], "no poison job has run"
             is_expected = expected_violation in violations if expected_violation else not violations
         finally:

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Upgrades the last release's shop under load, in the order of the upgrade page: servers, then producers, then workers.
 
-    benches/clients/django_shop_upgrade.py OLD_QUEUE OLD_CHECKOUT [--orders 600] [--seed N]
+    benches/clients/django_shop_upgrade.py OLD_QUEUE OLD_CHECKOUT [--seed N]
 
 Orders arrive throughout. When the log switches, and again when the workers change, some workflows sleep, some wait for an
 approval, and some wait for their children. `django_shop.py` has the rules for the orders.
@@ -21,6 +21,7 @@ from django_shop import Postgres, Release, Shop, current_release, enter_namespac
 
 #: Refunded orders sleep for long enough that a stage of the upgrade falls into the sleep.
 LONG_SLEEP = {'job.sleep("settlement", 2)': 'job.sleep("settlement", 30)'}
+ORDERS_AFTERWARDS = 200
 WAITS = ("settlement", "approval", "labels")
 
 
@@ -93,7 +94,6 @@ def main() -> bool:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("old_queue", type=Path)
     parser.add_argument("old_checkout", type=Path)
-    parser.add_argument("--orders", type=int, default=600)
     parser.add_argument("--seed", type=int, default=random.randrange(10**6), help="fixes the orders, not their timing")
     options = parser.parse_args()
 
@@ -111,16 +111,15 @@ def main() -> bool:
             shop.install(old, LONG_SLEEP)
             shop.manage("migrate", "--run-syncdb")
             shop.start(*shop.processes)
-            customers = shop.open(options.orders, random.Random(options.seed))
+            shop.open(random.Random(options.seed))
 
             upgrade(shop, cluster, current_release())
-            assert any(customer.is_alive() for customer in customers), "the orders ended before the upgrade did: raise --orders"
-            for customer in customers:
-                customer.join()
-            shop.wait_for_orders()
+            orders = len(shop.acknowledged) + ORDERS_AFTERWARDS
+            wait_until(lambda: shop.has_orders(orders), "the upgraded shop takes no orders", 120)
+            shop.finish_orders()
             shop.supervise()
 
-            is_right = not shop.report(options.orders, has_bad_deploys=False)
+            is_right = not shop.report(has_bad_deploys=False)
         finally:
             if not is_right:
                 shop.keep_logs(f"shop-upgrade-{options.seed}")
