@@ -201,6 +201,20 @@ async fn a_cost_that_never_fits_is_refused() {
     site.add(of_share(5)).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_schedule_keeps_running_below_a_lowered_rate() {
+    let fixture = Fixture::start(json!({"rate": 10})).await;
+    let site = &fixture.site;
+    let schedule = json!({"every_ms": "1h", "job": {"queue": "q", "payload": 1, "cost": 10}});
+    assert_eq!(site.put("/schedules/s", &schedule.to_string()).await.status, 201);
+    assert_eq!(site.put("/queues/q", &json!({"rate": 5}).to_string()).await.status, 200);
+
+    fixture.clock.skip(HOUR_MS);
+
+    let claim = json!({"node_id": "w", "queues": ["q"], "wait_ms": "20s"});
+    assert_eq!(site.call("/work/claim", claim).await["work"]["tags"]["schedule"], "s");
+}
+
 // Situation: one worker takes cheap jobs as fast as the rate allows. Another waits for a job that needs the whole rate.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stream_of_cheap_jobs_does_not_starve_an_expensive_one() {

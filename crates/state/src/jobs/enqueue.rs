@@ -32,6 +32,8 @@ pub(crate) struct AddJobs {
     pub(crate) modes: Vec<Option<OnDuplicate>>,
     /// The queues that are private if this add creates them.
     pub(crate) private_queues: BTreeSet<QueueName>,
+    /// Whether a schedule adds the jobs. Their cost was checked when it was set, so they run also if the rate is lower now.
+    pub(crate) is_scheduled: bool,
 }
 
 /// An add that has passed all checks.
@@ -195,7 +197,9 @@ impl State {
                 content_hashes.push(None);
             } else {
                 self.check_dependencies(index, job, &ids_in_list)?;
-                self.check_cost(index, job, conditions)?;
+                if !add.is_scheduled {
+                    self.check_cost(index, job, conditions)?;
+                }
                 content_hashes.push(Some(content_hash));
             }
 
@@ -279,7 +283,7 @@ impl State {
         }
 
         let ValidatedJobs { add, content_hashes, are_local } = validated;
-        let AddJobs { jobs, conditions, modes, private_queues } = add;
+        let AddJobs { jobs, conditions, modes, private_queues, .. } = add;
         let has_conditions = !conditions.is_empty();
         let mut all_conditions = conditions.into_iter();
 
@@ -548,7 +552,7 @@ impl AddJobs {
 
 impl From<AddWithConditions> for AddJobs {
     fn from(AddWithConditions { jobs, conditions, private_queues }: AddWithConditions) -> Self {
-        Self { jobs, conditions, modes: Vec::new(), private_queues }
+        Self { conditions, private_queues, ..Self::plain(jobs) }
     }
 }
 

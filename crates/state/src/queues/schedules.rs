@@ -353,7 +353,8 @@ impl State {
         let mut job = NewJob { id: id.clone(), ..schedule.job.clone() };
         job.tags.insert(TAG.to_owned(), schedule.name.to_string());
         let conditions = vec![schedule.conditions.clone()];
-        let added = self.add(AddJobs { conditions, ..AddJobs::plain(vec![job]) });
+        let added =
+            self.add(AddJobs { conditions, is_scheduled: true, ..AddJobs::plain(vec![job]) });
         let is_elsewhere = |found: FoundJobOrTombstone<'_>| {
             found.queue().is_some_and(|queue| *queue != schedule.job.queue)
         };

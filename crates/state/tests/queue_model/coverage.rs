@@ -700,6 +700,7 @@ const SINCE_10: &[&str] = &[
     "cost above the queue's rate",
     "cost above the share's rate",
     "cost above a lowered rate starts alone",
+    "scheduled cost above a lowered rate",
     "queue awaits a cost",
     "share awaits a cost",
     "awaited cost starts",

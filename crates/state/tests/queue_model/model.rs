@@ -145,6 +145,8 @@ pub(crate) struct Model {
     restriction: Option<Vec<String>>,
     /// The same during an operation, whose effects see the jobs of all queues.
     operator_reach: Option<Vec<String>>,
+    /// Whether a schedule is adding a job.
+    is_adding_run: bool,
     changes: Vec<Change>,
     line: shares::Line,
     reservations: Vec<reservations::Reservation>,
@@ -381,6 +383,7 @@ impl Model {
             ignored: None,
             restriction: None,
             operator_reach: None,
+            is_adding_run: false,
             changes: Vec::new(),
             line: shares::Line::default(),
             reservations: Vec::new(),

@@ -343,6 +343,7 @@ pub(crate) enum Rule {
     StartsCountAsNames,
     CostsCount,
     CostsMustFit,
+    SchedulesOutlastLoweredRates,
     CheapJobsWait,
     SharesAwaitCosts,
     SlicesEndWithTheirLastStart,
@@ -724,9 +725,10 @@ const RULES_OF_SAFE_DEFAULTS: [Rule; 7] = [
 ];
 
 /// The rules of version 10 that runs with costs, timed pauses, erasures and restricted operations notice.
-const RULES_OF_COSTS: [Rule; 19] = [
+const RULES_OF_COSTS: [Rule; 20] = [
     Rule::CostsCount,
     Rule::CostsMustFit,
+    Rule::SchedulesOutlastLoweredRates,
     Rule::CheapJobsWait,
     Rule::SharesAwaitCosts,
     Rule::SlicesEndWithTheirLastStart,

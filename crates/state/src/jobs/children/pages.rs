@@ -267,7 +267,7 @@ impl State {
         let queues = queues.into_iter().cloned().collect();
         self.check_depth(set.or_else(|| Some(self.set_of_child(parent?)?.0)), &queues)?;
         let private_queues = page.add.private_queues.clone();
-        let add = AddJobs { jobs, conditions, modes: Vec::new(), private_queues };
+        let add = AddJobs { conditions, private_queues, ..AddJobs::plain(jobs) };
         let children = self.validate_jobs(add).map_err(|mut rejection| {
             if let Rejection::Invalid { index, .. } = &mut rejection {
                 *index += skipped;

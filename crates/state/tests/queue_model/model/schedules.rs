@@ -137,7 +137,12 @@ impl Model {
         let (mut job, held_to) = (schedule.job.clone(), schedule.conditions.clone());
         job.id = id.clone();
         job.tags.insert("schedule".into(), schedule.name.to_string());
-        match self.add(&[job], &[held_to], &[], &BTreeSet::new()) {
+
+        self.is_adding_run = true;
+        let added = self.add(&[job], &[held_to], &[], &BTreeSet::new());
+        self.is_adding_run = false;
+
+        match added {
             Ok(CommandReply::Added(added)) => {
                 self.schedules[index].added += u64::from(added[0].effect == CallEffect::First);
             }

@@ -167,6 +167,10 @@ impl Model {
             (_, Some(rate)) if cost > rate => ("cost above the share's rate", "share_rate", rate),
             _ => return Ok(()),
         };
+        if self.is_adding_run && self.follows(Rule::SchedulesOutlastLoweredRates) {
+            self.encounter("scheduled cost above a lowered rate");
+            return Ok(());
+        }
         self.encounter(what);
         let reason = format!(
             "is {cost}, but the `{name}` of queue {queue} is {limit}, so the job could never start"
