@@ -217,7 +217,7 @@ server_settings! {
     /// File with the private key of `tls_cert_file` (PEM).
     tls_key_file: Option<PathBuf> = Open("/etc/quorate/privkey.pem"), Text("FILE", parse::secret_file);
     /// Host names of this server behind a proxy on the same machine, such as `queue.example.org`. A server that listens on
-    /// 127.0.0.1 answers only requests to localhost, to IP addresses and to these names. Web pages from these hosts may
+    /// 127.0.0.1 serves only requests to localhost, to IP addresses and to these names. Web pages from these hosts may
     /// call it, too.
     host_names: Vec<String> = Is(""), Text("NAME,…", host_names);
     /// Name of the cluster. Servers of other clusters are rejected.
@@ -246,7 +246,7 @@ server_settings! {
     gossip_profile: GossipProfile = Is("lan"), Word("PROFILE", words::<GossipProfile>);
     /// How long to hold requests while there is no leader. The header `X-Queue-Hold-Ms` overrides it for one request.
     hold_ms: u64 = Is("5s"), Milliseconds(0, 60_000);
-    /// How long a stopping server keeps serving while `/ready` answers 503, so that load balancers notice. The time of
+    /// How long a stopping server keeps serving while `/ready` returns 503, so that load balancers notice. The time of
     /// `drain_ms` starts after that.
     leave_ms: u64 = Is("0"), Milliseconds(0, 600_000);
     /// How long pending requests may take to finish when the server stops.
@@ -293,7 +293,7 @@ const CLIENT: &[SettingDefinition] = &[
         key: "addr",
         default: Is("http://127.0.0.1:8770"),
         kind: Text("URL,…", parse::text),
-        text: "Servers to use: URLs, comma-separated; if one doesn't answer, the next is tried.",
+        text: "Servers to use: URLs, comma-separated; if one doesn't respond, the next is tried.",
     },
     SettingDefinition {
         key: "output",

@@ -81,7 +81,7 @@ codes! {
     DiskShort "disk_short" "A voter's disk is nearly full.";
     MemoryShort "memory_short" "A voter is short of memory, so new jobs are refused.";
     ConnectionsFull "connections_full" "This server has as many connections as `max_connections` allows, so it refuses new ones.";
-    PayloadDamaged "payload_damaged" "A job's payload is damaged on this server, and no voter that answers has a good copy.";
+    PayloadDamaged "payload_damaged" "A job's payload is damaged on this server, and no reachable voter has a good copy.";
     VoterLagging "voter_lagging" "A voter is down, unreachable or behind.";
     MemoryFilling "memory_filling" "At the current rate, a voter's memory will be full within hours. Or a retention above the default doesn't fit.";
     DiskFilling "disk_filling" "At the current rate, a voter's disk will be full within hours.";
@@ -91,7 +91,7 @@ codes! {
     LeadersLost "leaders_lost" "The leader was lost more than twice in ten minutes.";
     DnsFailing "dns_failing" "A server's DNS look-ups of the other servers' names fail or are slow.";
     GossipUnreadable "gossip_unreadable" "Gossip arrives that this server can't open.";
-    GossipBlocked "gossip_blocked" "Voters answer over TCP, but not over UDP.";
+    GossipBlocked "gossip_blocked" "Voters respond over TCP, but not over UDP.";
     TokenExpiring "token_expiring" "An access token that is in use expires soon.";
     SettingsUnusable "settings_unusable" "The settings, or a file of keys or tokens, have changed so that the next start would fail.";
     CertificateUnusable "certificate_unusable" "The files of `tls_cert_file` and `tls_key_file` can't be used, or not yet.";
