@@ -81,3 +81,4 @@ def test_a_discard_reports_results_that_are_still_needed(client, monkeypatch):
 def test_a_filter_leaves_out_jobs_that_wait_for_no_message(client):
     client.add(1, queue="unwaiting")
     assert (client.count(queue="unwaiting"), client.count(queue="unwaiting", waiting_for="*")) == (1, 0)
+    assert (client.count(queue="unwaiting", stopped=False), client.count(queue="unwaiting", stopped=True)) == (1, 0)

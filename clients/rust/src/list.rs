@@ -94,6 +94,7 @@ mod tests {
                 share: None,
                 paused: None,
                 waiting_for: "*".parse().ok(),
+                stopped: Some(true),
                 node_id: WorkerId::parse("w1").ok(),
                 error: Some("no space & 100 %".into()),
                 error_group: Some(ErrorGroupId(0x1f)),

@@ -30,6 +30,8 @@ export interface JobFilter {
   endedBefore?: Date;
   /** They wait for a message in the receive of this name, or with `"*"` in any. */
   waitingFor?: string;
+  /** Whether they are workflows that a deploy has stopped. */
+  stopped?: boolean;
   /** Whether to search the archive too. Only for `list`, `count` and `discardAll`. */
   archived?: boolean;
 }
@@ -69,6 +71,7 @@ export const FILTER_FIELDS: Record<keyof JobFilter, string> = {
   endedSince: "ended_since_ms",
   endedBefore: "ended_before_ms",
   waitingFor: "waiting_for",
+  stopped: "stopped",
   archived: "archived",
 };
 

@@ -50,6 +50,10 @@ pub struct Past {
     /// Only jobs that wait for a message in the receive of this name, or with `*` in any receive.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub waiting_for: Option<StepName>,
+    /// Only workflows that are stopped, because their code no longer calls a step that they began (`true`), or only the other
+    /// jobs (`false`).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stopped: Option<bool>,
     /// Only jobs whose latest attempt was by this worker.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node_id: Option<WorkerId>,
@@ -168,6 +172,7 @@ impl Past {
             ("share", self.share.as_ref().map(ToString::to_string)),
             ("paused", self.paused.map(|paused| paused.to_string())),
             ("waiting_for", self.waiting_for.as_ref().map(ToString::to_string)),
+            ("stopped", self.stopped.map(|stopped| stopped.to_string())),
             ("node_id", self.node_id.as_ref().map(ToString::to_string)),
             ("error", text(&self.error)),
             ("error_group", self.error_group.map(|group| group.to_string())),
@@ -189,6 +194,7 @@ impl Past {
             share: fields.name("share", ShareName::parse)?,
             paused: fields.boolean_parameter("paused")?,
             waiting_for: fields.name("waiting_for", StepName::parse)?,
+            stopped: fields.boolean_parameter("stopped")?,
             node_id: fields.name("node_id", WorkerId::parse)?,
             error: text(fields, "error")?,
             error_group: error_group(fields)?,

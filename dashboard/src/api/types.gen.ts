@@ -458,6 +458,7 @@ export type JobFilter = {
   retrying?: boolean;
   share?: ShareName;
   state?: Array<JobState>;
+  stopped?: boolean;
   tags?: Record<string, string>;
   text?: string;
   unchanged_since_ms?: number;
@@ -1445,6 +1446,7 @@ export interface Calls {
       share?: ShareName;
       paused?: boolean;
       waiting_for?: StepName;
+      stopped?: boolean;
       node_id?: WorkerId;
       error?: string;
       error_group?: ErrorGroupId;
@@ -1478,6 +1480,7 @@ export interface Calls {
       share?: ShareName;
       paused?: boolean;
       waiting_for?: StepName;
+      stopped?: boolean;
       node_id?: WorkerId;
       error?: string;
       error_group?: ErrorGroupId;
@@ -1514,6 +1517,7 @@ export interface Calls {
       share?: ShareName;
       paused?: boolean;
       waiting_for?: StepName;
+      stopped?: boolean;
       node_id?: WorkerId;
       error?: string;
       error_group?: ErrorGroupId;

@@ -27,6 +27,9 @@ pub(crate) struct FilterArgs {
     /// Select jobs that wait for a message in the receive of this name, or with `'*'` in any receive.
     #[arg(long, value_name = "NAME", value_parser = StepName::parse)]
     waiting_for: Option<StepName>,
+    /// Select workflows that are stopped, because their code no longer calls a step that they began.
+    #[arg(long)]
+    stopped: bool,
     /// Select jobs that this worker holds or held last.
     #[arg(long, value_name = "WORKER", value_parser = WorkerId::parse)]
     worker: Option<WorkerId>,
@@ -64,6 +67,7 @@ pub(crate) fn job_or_filter() -> ArgGroup {
         "share",
         "tags",
         "waiting_for",
+        "stopped",
         "worker",
         "error",
         "error_group",
@@ -100,6 +104,7 @@ impl FilterArgs {
             share: self.share.clone(),
             paused: None,
             waiting_for: self.waiting_for.clone(),
+            stopped: self.stopped.then_some(true),
             node_id: self.worker.clone(),
             error: self.error.clone(),
             error_group: self.error_group,

@@ -43,6 +43,8 @@ class JobFilter(TypedDict, total=False):
     ended_before: datetime
     #: They wait for a message in the receive of this name, or with `"*"` in any.
     waiting_for: str
+    #: Whether they are workflows that a deploy has stopped.
+    stopped: bool
     #: Whether to search the archive too. Only for `list`, `count` and `discard_all`.
     archived: bool
 
@@ -114,8 +116,8 @@ def as_query(filter: Mapping[str, Any]) -> str:
     if "ids" in filter:
         raise TypeError("ids is only for calls that change jobs; use `get` to read a job")
     where = as_where(filter)
-    if "archived" in where:
-        where["archived"] = str(where["archived"]).lower()
+    for switch in where.keys() & {"archived", "stopped"}:
+        where[switch] = str(where[switch]).lower()
     where["tag"] = [f"{key}:{value}" for key, value in where.pop("tags", {}).items()]
     return urlencode(where, doseq=True, quote_via=quote)
 

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::{
     disks::FakeMemory,
-    support::{Reply, Setup, SkippingClock, TestNode, cluster, eventually},
+    support::{Reply, Setup, SkippingClock, TestNode, cluster, eventually, ids},
 };
 
 /// Longer than the delay of any stopped job, ms.
@@ -156,6 +156,26 @@ async fn every_server_shows_why_a_workflow_is_stopped() {
         let problem = eventually("the problem is reported", || problem(site)).await;
         assert!(problem.to_string().contains("`queue why j`"), "{problem}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_filter_selects_the_stopped_workflows() {
+    let (site, _clock) = server_with_clock().await;
+    Run::first(&site).await.begin_refund().await;
+    stop_next(&site).await;
+    site.add(json!({"work_id": "delayed", "delay_ms": "1h"})).await;
+    let list = async |query: &str| site.get(&format!("/work/list?{query}")).await.json();
+
+    assert_eq!(ids(&list("stopped=true").await["items"]), ["j"]);
+    assert_eq!(ids(&list("stopped=false").await["items"]), ["delayed"]);
+
+    let wake = json!({"do": "change", "where": {"stopped": true}, "change": {"delay_ms": 0}});
+    site.call("/work/bulk", wake).await;
+    assert_eq!(ids(&list("state=pending").await["items"]), ["j"]);
+
+    let mut run = Run::next(&site).await.replaying(&["charge", "ship"]);
+    run.succeed("refund").await;
+    assert_eq!(list("stopped=true").await["items"], json!([]));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -217,7 +217,8 @@ impl State {
             }
             count += 1;
 
-            // A later job of another queue may have the id.
+            // A later job may have the id, and a tombstone doesn't tell which. Reads then find its result in the archive, but a
+            // token for some queues still must not affect the others.
             let is_own =
                 |found: &FoundJobOrTombstone<'_>| restriction.is_none_or(|own| own.has_job(found));
             if let Some(FoundJobOrTombstone::Tombstone(tombstone, _)) =

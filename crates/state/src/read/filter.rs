@@ -45,6 +45,8 @@ pub struct Filter {
     /// The name of the receive in which the job waits for a message, or [`Filter::ANY_RECEIVE`]. Set it with
     /// [`Filter::waiting_for`].
     pub waiting_for: Option<StepName>,
+    /// Whether the job is a workflow that has left its path.
+    pub is_stopped: Option<bool>,
     /// Whether the job must be a moved dead letter.
     pub only_dead_letters: bool,
     /// Whether a blocked job must be one that a retry has left blocked. Only those can stop waiting for their dependencies.
@@ -196,6 +198,10 @@ impl State {
             && (has_failed || job.workflow().failures().any(|error| error.retry_at.is_some()))
     }
 
+    fn is_stopped(&self, job: &Job) -> bool {
+        self.stops.contains_key(&job.number) && !self.state_now(job).is_terminal()
+    }
+
     /// The counts of the jobs that match all of the filter except its states; `None` if they require a search.
     fn known_counts(&self, filter: &Filter) -> Option<StateCounts> {
         let (queue, states) = (filter.queue.clone(), filter.states.clone());
@@ -253,6 +259,9 @@ impl State {
                 FoundJobOrTombstone::Tombstone(..) => None,
             };
             return Some(filter.ids.iter().filter_map(number).collect());
+        }
+        if filter.is_stopped == Some(true) && self.stops.len() <= INDEXED_MAX {
+            return Some(self.stops.keys().copied().collect());
         }
         let is_leased = |state: &JobState| matches!(state, JobState::Claimed | JobState::Running);
         let held = || self.indexes.jobs_by_holder.values();
@@ -317,6 +326,7 @@ impl Filter {
         (self.states.is_empty() || self.states.iter().any(|state| state.is_terminal()))
             && self.is_paused != Some(true)
             && self.is_retrying != Some(true)
+            && self.is_stopped != Some(true)
             && self.waiting_for.is_none()
     }
 
@@ -363,6 +373,7 @@ impl Filter {
             && self.error_group.is_none()
             && self.waiting_for.is_none()
             && self.is_retrying != Some(true)
+            && self.is_stopped != Some(true)
             && self.tags.iter().all(has_tag)
     }
 
@@ -376,6 +387,7 @@ impl Filter {
             && self.share.as_ref().is_none_or(|share| job.share() == Some(share))
             && self.is_paused.is_none_or(|is_paused| state.is_paused(job) == is_paused)
             && self.is_retrying.is_none_or(|is_retrying| state.is_retrying(job) == is_retrying)
+            && self.is_stopped.is_none_or(|is_stopped| state.is_stopped(job) == is_stopped)
             && (!self.only_retried_if_blocked
                 || job.phase.is_put_back()
                 || state.state_now(job) != JobState::Blocked)

@@ -360,6 +360,7 @@ fn past_filter(past: wire::Past) -> Filter {
         worker: past.node_id,
         share: past.share,
         is_paused: past.paused,
+        is_stopped: past.stopped,
         error: past.error,
         error_group: past.error_group.map(|group| group.0),
         text: past.text,
