@@ -316,6 +316,27 @@ fn a_postponed_workflow_is_released_before_its_first_step() {
 
 #[test]
 #[ignore = "slow"]
+fn a_postponed_workflow_that_has_saved_is_released_before_its_script_starts() {
+    let (user, server) = user_and_server();
+    queue(&user, "add --id j");
+    let first_worker = workflow(&user, &[], "queue sleep nap 1h");
+    job_when(&user, "scheduled");
+    drop(first_worker);
+    queue(&user, "wake j");
+
+    let mut saved =
+        json!({"work_id": "j", "steps": {}, "waits": {}, "checkpoint": null, "number": 1, "rev": 1});
+    saved["postpone_ms"] = json!(600_000);
+    let address = responding_proxy(&server, move |request| {
+        request.starts_with("GET /work/saved").then(|| (200, saved.clone()))
+    });
+    let _worker = workflow(&user, &["--addr", &address], "touch started");
+    let job = job_when(&user, "scheduled");
+    assert!(job["ready_in_ms"].as_u64() > Some(500_000) && !user.path("started").exists(), "{job}");
+}
+
+#[test]
+#[ignore = "slow"]
 fn rows_that_a_token_cannot_see_are_an_error() {
     let (user, closed) = ClosedServer::start();
     let token = queue(&closed.operator, "token create own --scope work --queue default");

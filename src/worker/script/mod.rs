@@ -16,4 +16,4 @@ pub use local::{Entry, LocalState, LockedFile, POLL_INTERVAL};
 pub use proceed::{NextCall, RunPath};
 pub use step_output::{StdoutUse, StepCommand, StepOutput};
 pub(super) use workflow::History;
-pub use workflow::{POSTPONE_DELAY, ScriptEnd, WorkflowRun};
+pub use workflow::{POSTPONE_DELAY, SHORTAGE_REASON, ScriptEnd, WorkflowRun};

@@ -21,6 +21,9 @@ use crate::worker::{
 
 /// How long a job is held back if this worker can't run it as a workflow.
 pub const POSTPONE_DELAY: Duration = Duration::from_secs(30);
+/// Why a job is released when the servers postpone new workflows.
+pub const SHORTAGE_REASON: &str =
+    "the cluster is short of space, and earlier jobs of this type wait for their children";
 /// How long a background process may take to begin its step after the script has ended.
 const LATE_CALL_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long running steps may take to finish after a crash.
@@ -73,6 +76,12 @@ impl WorkflowRun<'_> {
         }
         let saved = self.0.saved(None).await;
         let saved = saved.map_err(|error| postponed("can't read the job's saved steps", &error))?;
+        if let Some(delay_ms) = saved.postpone_ms {
+            let delay = Duration::from_millis(delay_ms);
+            let why = SHORTAGE_REASON.to_owned();
+            return Err(Settlement::Release { delay, why, is_unstarted: true });
+        }
+
         let has_calls = !saved.steps.is_empty()
             || !saved.waits.is_empty()
             || !saved.started.is_empty()

@@ -22,7 +22,8 @@ use crate::{
     worker::{
         AttemptDir, Marker,
         script::{
-            CallName, CallOutcome, Entry, LockedFile, POSTPONE_DELAY, ScriptJob, WorkflowCalls,
+            CallName, CallOutcome, Entry, LockedFile, POSTPONE_DELAY, SHORTAGE_REASON, ScriptJob,
+            WorkflowCalls,
         },
     },
 };
@@ -173,16 +174,16 @@ impl<'a> CurrentJob<'a> {
         self.local.has(Marker::Released) || self.local.has(Marker::Ended)
     }
 
-    /// Releases the job at the run's first call, if the servers postpone new workflows. The worker can't do that earlier,
-    /// because it doesn't know that the script is one.
+    /// Releases the job at the run's first call, if the servers postpone new workflows. Until a job has saved something,
+    /// its worker doesn't know that the script is one.
     pub(super) async fn release_if_postponed(&self, saved: &SavedResponse) -> Result<(), Failure> {
         if let Some(delay_ms) = saved.postpone_ms
             && !self.keeps_job
             && let Some(_no_steps) = self.local.exclude_steps()
             && self.calls(|calls| calls.path.called.len() == 1)?
         {
-            let reason = "the cluster is short of space, and earlier jobs of this type wait for their children";
-            self.release_if_saved(reason.to_owned(), Some(Duration::from_millis(delay_ms))).await?;
+            let delay = Duration::from_millis(delay_ms);
+            self.release_if_saved(SHORTAGE_REASON.to_owned(), Some(delay)).await?;
         }
         Ok(())
     }
