@@ -168,8 +168,15 @@ def _steps(case: Case, runs: list[_Run]) -> Iterator[str]:
                         yield f"attempts: {name} failed after {len(executions)} of {limit} attempts"
             has_ended = run.report().name in ("complete", "fail", "restart") and not run.was_killed
             is_excused = bool(executions) and (is_rejected or bool(run.of("unsaved")))
+            # A crash has interrupted its only attempt, so the job's error must say that a retry repeats it.
+            is_excused |= limit == 1 and bool(executions) and not counted and _was_reported_as_interrupted(case, name)
             if has_ended and Event(0, "call", name) in run.trace() and not (is_saved or is_excused):
                 yield f"unfinished: {name} was called, but not saved before `{run.report().name}`"
+
+
+def _was_reported_as_interrupted(case: Case, step: str) -> bool:
+    errors = (attempt.get("error") or "" for attempt in case.job.get("attempts", []))
+    return any(error.startswith(f"step {step} was interrupted") for error in errors)
 
 
 def _starts(case: Case, runs: list[_Run]) -> Iterator[str]:

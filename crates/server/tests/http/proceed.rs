@@ -423,6 +423,26 @@ async fn an_interrupted_step_with_one_attempt_fails_the_job_until_a_retry() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_failure_of_another_branch_names_an_interrupted_step() {
+    let site = TestNode::start().await;
+    site.until_upgraded().await;
+    site.add(json!({"work_id": "j", "max_attempts": 5, "lease_ms": "10m"})).await;
+    let run = Run::next(&site).await;
+    assert_eq!(run.status(json!({"step": "ship", "max_attempts": 1})).await, "allowed");
+    run.call("fail", json!({"error": "killed", "retry_in_ms": 0})).await;
+    assert_eq!(site.job("j").await["error"], "killed");
+
+    Run::next(&site).await.call("fail", json!({"error": "no invoice", "retry": false})).await;
+
+    let job = site.job("j").await;
+    let error = job["error"].as_str().unwrap();
+    assert!(
+        error.starts_with("step ship was interrupted") && error.ends_with("no invoice"),
+        "{error}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_step_without_a_limit_has_the_attempts_of_its_job() {
     let site = TestNode::start().await;
     let mut run = Run::first(&site).await;

@@ -140,6 +140,12 @@ impl State {
         interrupted.map(|start| start.name.clone())
     }
 
+    /// The step with one attempt that was interrupted before this lease began.
+    pub fn interrupted_before(&self, lease: &LeaseRef) -> Option<StepName> {
+        let FoundJobOrTombstone::Job(job) = self.find(&lease.job)? else { return None };
+        self.interrupted_step(&job, lease.token, &NextCall::End)
+    }
+
     fn has_one_attempt(&self, job: &Job, own_limit: Option<u32>) -> bool {
         own_limit.unwrap_or_else(|| self.step_attempts(job)) == 1
     }

@@ -223,6 +223,13 @@ pub(super) async fn fail(mut call: Call) -> Result<Reply, Failure> {
             call.server.handle.read(Consistency::Linearizable, call.hold, backoff).await?.value;
     }
 
+    // A parallel branch may fail before the run asks about the step. A retry repeats that step, so the operator must learn of it.
+    let interruption = |state: &State| state.interrupted_before(&lease);
+    let found = call.server.handle.read(Consistency::Stale, call.hold, interruption).await;
+    if let Some(step) = found.ok().and_then(|found| found.value) {
+        fail.error = Some(present::path::error_after_interruption(&step, fail.error.as_deref()));
+    }
+
     let mut fail = command::fail(fail);
     if interrupted && fail.retry == Retry::Backoff {
         fail.retry = Retry::Interrupted;

@@ -1,7 +1,7 @@
 //! Explains why a workflow must not go on, or a retry could undo a compensation.
 
 use state::{HandledOutcome, JobId, PathObstacle, RetryHazard, StepName, Stop};
-use wire::{ApiError, Code, StopSummary};
+use wire::{ApiError, Code, ERROR_BYTES_MAX, StopSummary};
 
 use crate::node::RemedyCommand;
 
@@ -21,6 +21,16 @@ pub(crate) fn refusal_reason(
             RemedyCommand::on("retry", job)
         ),
     }
+}
+
+/// The error of a run that has failed for its own reason, after a step with one attempt was interrupted.
+pub(crate) fn error_after_interruption(step: &StepName, own_error: Option<&str>) -> String {
+    let mut error = format!(
+        "step {step} was interrupted, and has only one attempt. Check whether it had its effect: a retry of the job runs it again"
+    );
+    error.extend(own_error.map(|own_error| format!(". The next run failed too: {own_error}")));
+    error.truncate(error.floor_char_boundary(ERROR_BYTES_MAX));
+    error
 }
 
 pub(crate) fn stop_summary(job: &JobId, stop: &Stop) -> StopSummary {
