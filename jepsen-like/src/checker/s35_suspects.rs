@@ -5,7 +5,7 @@
 //! lease succeeded that it sent after it had got the newer one.
 //!
 //! A grant without a response proves nothing. Jobs that were retried or have `run_max_ms` are skipped, and so are attempts
-//! that ended in a shortage.
+//! that ended in a shortage. A full attempt log is skipped too, because it may lack a release between two losses.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -30,7 +30,11 @@ pub(super) fn judge(
     let mut finding = CheckerResultBuilder::default();
     // By worker and token.
     let mut suspects: BTreeMap<(&str, u64), &Lease> = BTreeMap::new();
-    for (log, terms) in jobs.iter().filter(|(_, terms)| !terms.is_restarted && !terms.has_run_max) {
+    for (log, terms) in jobs {
+        if terms.is_restarted || terms.has_run_max || log.is_full() {
+            continue;
+        }
+
         for attempts in log.attempts.windows(3) {
             let [first, second, next] = attempts else { continue };
             let is_suspect = second.token >= first_token && is_loss(first) && is_loss(second);
