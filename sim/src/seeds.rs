@@ -152,6 +152,10 @@ pub fn has_panicked(status: ExitStatus) -> bool {
     status.code().is_none_or(|code| code == PANICKED)
 }
 
+/// A batch needs this many valid seeds for each unknown one. In about one seed of forty, a fault keeps another from taking effect,
+/// as when a partition outlasts the replacement of a voter. Many more would mean that the plan no longer tests what it should.
+const VALID_PER_UNKNOWN: u64 = 15;
+
 /// The totals of all seeds so far.
 #[derive(Default)]
 struct BatchTotals {
@@ -205,10 +209,13 @@ impl BatchTotals {
     }
 
     fn code(&self) -> u8 {
-        match self.counts {
-            [_, 0, 0] if self.untested().is_empty() => VALID,
-            [_, 0, _] => UNKNOWN,
-            _ => VIOLATED,
+        let [valid, violated, unknown] = self.counts;
+        if violated > 0 {
+            VIOLATED
+        } else if unknown * VALID_PER_UNKNOWN <= valid && self.untested().is_empty() {
+            VALID
+        } else {
+            UNKNOWN
         }
     }
 }
@@ -238,4 +245,22 @@ fn flags(seed: u64, without: &BTreeSet<usize>) -> Vec<String> {
         flags.extend(["--without".to_owned(), places.join(",")]);
     }
     flags
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_tolerates_a_few_unknown_seeds_but_no_violation() {
+        let code = |counts| {
+            let mut totals = BatchTotals { counts, ..BatchTotals::default() };
+            totals.size.coverage.extend(RARE.map(|name| (name.to_owned(), 1)));
+            totals.code()
+        };
+
+        assert_eq!(code([84, 0, 2]), VALID);
+        assert_eq!(code([7, 0, 1]), UNKNOWN);
+        assert_eq!(code([84, 1, 0]), VIOLATED);
+    }
 }
