@@ -324,8 +324,7 @@ fn a_postponed_workflow_that_has_saved_is_released_before_its_script_starts() {
     drop(first_worker);
     queue(&user, "wake j");
 
-    let mut saved =
-        json!({"work_id": "j", "steps": {}, "waits": {}, "checkpoint": null, "number": 1, "rev": 1});
+    let mut saved = json!({"work_id": "j", "steps": {}, "waits": {}, "checkpoint": null, "number": 1, "rev": 1});
     saved["postpone_ms"] = json!(600_000);
     let address = responding_proxy(&server, move |request| {
         request.starts_with("GET /work/saved").then(|| (200, saved.clone()))
