@@ -395,6 +395,11 @@ impl BulkRequest {
         if request.filter.past.archived == Some(true) && verb != BulkVerb::Discard {
             return Err(ApiError::invalid("where.archived", "is only for \"do\": \"discard\""));
         }
+        let is_for_finished = matches!(verb, BulkVerb::Retry | BulkVerb::Discard);
+        if request.filter.past.stopped == Some(true) && is_for_finished {
+            let reason = "selects unfinished jobs; to run them now, change their delay to 0, and to end them, cancel them";
+            return Err(ApiError::invalid("where.stopped", reason));
+        }
         if request.summary && !request.dry_run {
             return Err(ApiError::invalid("summary", "requires `dry_run`"));
         }

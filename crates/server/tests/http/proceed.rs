@@ -169,6 +169,8 @@ async fn a_filter_selects_the_stopped_workflows() {
     assert_eq!(ids(&list("stopped=true").await["items"]), ["j"]);
     assert_eq!(ids(&list("stopped=false").await["items"]), ["delayed"]);
 
+    let retry = json!({"do": "retry", "where": {"stopped": true}});
+    site.refuses("/work/bulk", retry, "where.stopped").await;
     let wake = json!({"do": "change", "where": {"stopped": true}, "change": {"delay_ms": 0}});
     site.call("/work/bulk", wake).await;
     assert_eq!(ids(&list("state=pending").await["items"]), ["j"]);
