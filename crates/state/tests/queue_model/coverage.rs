@@ -615,8 +615,6 @@ const CHILDREN: &[&str] = &[
     "cancellation meets a purged child",
     "cancellation reaches a nested parent",
     "cancellation passes a failed child",
-    "cancelled run holds an ancestor's group",
-    "group goes on after a cancelled parent",
     "cancellation ends a retry",
     // Retries.
     "listed set reopened",
@@ -691,6 +689,9 @@ const SINCE_10: &[&str] = &[
     "switch wakes a wait without topics",
     "receive takes a signal",
     "retry keeps a signal",
+    // Cancelled parents.
+    "cancelled run holds an ancestor's group",
+    "group goes on after a cancelled parent",
     // Rates and costs.
     "second converted to a slice",
     "queue gets another period",
