@@ -169,7 +169,8 @@ def _steps(case: Case, runs: list[_Run]) -> Iterator[str]:
             has_ended = run.report().name in ("complete", "fail", "restart") and not run.was_killed
             is_excused = bool(executions) and (is_rejected or bool(run.of("unsaved")))
             # A crash has interrupted its only attempt, so the job's error must say that a retry repeats it.
-            is_excused |= limit == 1 and bool(executions) and not counted and _was_reported_as_interrupted(case, name)
+            was_interrupted = limit == 1 and bool(executions) and not counted
+            is_excused |= was_interrupted and _was_reported_as_interrupted(case, name)
             if has_ended and Event(0, "call", name) in run.trace() and not (is_saved or is_excused):
                 yield f"unfinished: {name} was called, but not saved before `{run.report().name}`"
 
